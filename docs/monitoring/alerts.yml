@@ -30,20 +30,26 @@ groups:
         annotations:
           summary: "Snapshots are failing"
           description: "The journal grows until a snapshot succeeds. Make sure the disk has space for a full snapshot."
+      - alert: CoatcheckLabeledSessionsEvicted
+        expr: increase(coatcheck_tenant_labeled_sessions_evicted_total[10m]) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "Sessions of logged-in users of tenant {{ $labels.tenant }} are being evicted"
+          description: "Raise memory.limit or the tenant's memory_limit, or shorten session.gc_maxlifetime."
       - alert: CoatcheckMemoryNearLimit
-        expr: coatcheck_memory_protected_bytes / coatcheck_memory_limit_bytes > 0.8
+        expr: coatcheck_memory_unevictable_bytes / coatcheck_memory_limit_bytes > 0.4
         for: 5m
         labels: {severity: critical}
         annotations:
-          summary: "Established sessions, locks and the near cache use over 80% of the memory limit"
-          description: "New sessions are rejected at 87.5%. Raise memory.limit."
+          summary: "Values and locks that cannot be evicted use over 40% of the memory limit"
+          description: "Their writes are rejected at about 45%. Raise memory.limit, or set memory.eviction."
       - alert: CoatcheckTenantMemoryNearLimit
-        expr: coatcheck_tenant_memory_protected_bytes / on (instance, tenant) coatcheck_tenant_limit{setting="memory_limit"} > 0.8
+        expr: coatcheck_tenant_memory_unevictable_bytes / on (instance, tenant) coatcheck_tenant_limit{setting="memory_limit"} > 0.4
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "Established sessions, locks and the near cache use over 80% of the memory limit of tenant {{ $labels.tenant }}"
-          description: "New sessions are rejected at 87.5%. Raise the tenant's memory_limit."
+          summary: "Values and locks that cannot be evicted use over 40% of the memory limit of tenant {{ $labels.tenant }}"
+          description: "Their writes are rejected at about 45%. Raise the tenant's memory_limit, or set memory.eviction."
       - alert: CoatcheckConnectionsNearLimit
         expr: coatcheck_connections / coatcheck_connections_limit > 0.9
         for: 5m

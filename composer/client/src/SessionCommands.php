@@ -33,7 +33,6 @@ trait SessionCommands
             + array_filter([
                 'script' => RequestContext::scriptName($script),
                 'same_request' => $id === RequestContext::$createdSessionId,
-                'successor' => RequestContext::$hasReadSession,
             ]);
         $opened = SessionOpenResult::fromResponse($this->call('session.open', $params), $this->transport->socket());
         if (!$opened->isFound) {

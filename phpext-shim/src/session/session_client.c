@@ -237,7 +237,6 @@ bool coat_send_open(coat_session *session, bool lock)
 		coat_put_string(out, "policy", policy, strlen(policy));
 	}
 	coat_put_flag(out, "same_request", coat_was_created_by_request(session));
-	coat_put_flag(out, "successor", session->is_successor);
 	coat_put_script(out);
 	is_open = coat_execute_session_request(session, &batch);
 	response = is_open ? batch.result : session->err.details;

@@ -45,7 +45,7 @@ func newBackend(env *environment) *backend {
 
 // evictionPolicies maps the values of memory.eviction.
 var evictionPolicies = map[string]store.Eviction{
-	"lru": store.EvictLRU, "volatile-ttl": store.EvictVolatileTTL, "noeviction": store.EvictNone,
+	"noeviction": store.NoEviction, "volatile-lru": store.VolatileLRU, "allkeys-lru": store.AllKeysLRU,
 }
 
 // readHostClocks is a variable so that tests can step the wall clock.
@@ -121,7 +121,7 @@ func (b *backend) tenantStats(tenant string) command.Stats {
 }
 
 // ready returns nil if the daemon can serve requests, and the reason otherwise. Memory is
-// deliberately not a condition: a full daemon still serves its established sessions.
+// deliberately not a condition: a full daemon evicts and keeps serving.
 func (b *backend) ready() error {
 	switch {
 	case b.stopping.Load():

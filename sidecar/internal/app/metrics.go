@@ -51,10 +51,12 @@ func (m *daemonMetrics) collect(emit emitFunc) {
 	emit("coatcheck_values", "Values stored on this node, across all buckets.", int64(s.Values))
 	emit("coatcheck_locks", "Locks currently held, including session locks.", int64(s.Locks))
 	emit("coatcheck_memory_bytes", "Estimated memory used by sessions, locks and values.", s.Bytes)
-	emit("coatcheck_memory_values_bytes", "Estimated memory used by values, which are evictable.", s.ValueBytes)
+	emit("coatcheck_memory_values_bytes", "Estimated memory used by values.", s.ValueBytes)
 	emit("coatcheck_values_evicted_total", "Values evicted to stay within a memory limit.", s.Evicted)
-	emit("coatcheck_memory_protected_bytes", "Estimated memory used by locks, established sessions and near caches, which are never evicted.", s.ProtectedBytes())
-	emit("coatcheck_sessions_evicted_total", "Provisional sessions evicted to stay within a memory limit.", s.EvictedSessions)
+	emit("coatcheck_memory_unevictable_bytes", "Estimated memory used by named locks and by values that cannot be evicted.", s.UnevictableBytes)
+	emit("coatcheck_memory_labeled_sessions_bytes", "Estimated memory used by sessions that have a label.", s.LabeledBytes)
+	emit("coatcheck_sessions_evicted_total", "Sessions evicted to stay within a memory limit.", s.EvictedSessions)
+	emit("coatcheck_labeled_sessions_evicted_total", "Evicted sessions that had a label.", s.EvictedLabeled)
 	if s.Limit > 0 {
 		emit("coatcheck_memory_limit_bytes", "The effective memory.limit. Absent if unlimited.", s.Limit)
 	}
@@ -75,10 +77,11 @@ func (m *daemonMetrics) collectTenant(t *tenant.Tenant, emit emitFunc) {
 	emit("coatcheck_tenant_waiters", "Blocked requests per tenant.", t.Waiters.Used())
 	emit("coatcheck_tenant_requests_total", "Requests per tenant across both protocols, including rejected requests.", t.Requests())
 	emit("coatcheck_tenant_memory_bytes", "Estimated memory usage per tenant.", s.Bytes)
-	emit("coatcheck_tenant_memory_values_bytes", "Estimated memory used by evictable values per tenant.", s.ValueBytes)
+	emit("coatcheck_tenant_memory_values_bytes", "Estimated memory used by values per tenant.", s.ValueBytes)
 	emit("coatcheck_tenant_values_evicted_total", "Values evicted per tenant.", s.Evicted)
-	emit("coatcheck_tenant_memory_protected_bytes", "Estimated memory used by locks, established sessions and the near cache per tenant.", s.ProtectedBytes())
-	emit("coatcheck_tenant_sessions_evicted_total", "Provisional sessions evicted per tenant.", s.EvictedSessions)
+	emit("coatcheck_tenant_memory_unevictable_bytes", "Estimated memory used by named locks and by values that cannot be evicted, per tenant.", s.UnevictableBytes)
+	emit("coatcheck_tenant_sessions_evicted_total", "Sessions evicted per tenant.", s.EvictedSessions)
+	emit("coatcheck_tenant_labeled_sessions_evicted_total", "Evicted sessions that had a label, per tenant.", s.EvictedLabeled)
 	m.collectNearCache(t.Name, emit)
 	for setting, limit := range map[string]int64{
 		"memory_limit": s.Limit, "connections": t.Connections.Limit(), "waiters": t.Waiters.Limit(),

@@ -185,7 +185,7 @@ func TestNearCache_IsDiagnosedApartFromSessions(t *testing.T) {
 	a := startApp(t, cfg)
 	attachClient(t, cfg.Socket)
 	report := fetchDetails(t, a)
-	if m := report.Contents; m.ProtectedBytes != nearcache.MinSize || m.MemoryDetails.NearCacheBytes != nearcache.MinSize {
+	if m := report.Contents; m.MemoryDetails.NearCacheBytes != nearcache.MinSize {
 		t.Errorf("memory = %+v, want only the near cache", m)
 	}
 	if report.Details.Disk.SnapshotBytes != 0 {

@@ -130,14 +130,16 @@ func (r *reporter) fetchContents(ctx context.Context, tenant string, withDetails
 		return nil, err
 	}
 	contents := &status.Contents{
-		Sessions:        stats.Sessions,
-		Locks:           stats.Locks,
-		Values:          stats.Values,
-		Memory:          stats.Bytes,
-		MemoryLimit:     stats.Limit,
-		ProtectedBytes:  stats.ProtectedBytes(),
-		Evicted:         stats.Evicted,
-		EvictedSessions: stats.EvictedSessions,
+		Sessions:         stats.Sessions,
+		Locks:            stats.Locks,
+		Values:           stats.Values,
+		Memory:           stats.Bytes,
+		MemoryLimit:      stats.Limit,
+		UnevictableBytes: stats.UnevictableBytes,
+		LabeledBytes:     stats.LabeledBytes,
+		Evicted:          stats.Evicted,
+		EvictedSessions:  stats.EvictedSessions,
+		EvictedLabeled:   stats.EvictedLabeled,
 	}
 	if withDetails {
 		contents.MemoryDetails, err = r.fetchMemoryDetails(ctx, tenant, stats)

@@ -113,9 +113,8 @@ func (r *reporter) describeLock(l command.LockInfo, now int64) status.Lock {
 
 func (r *reporter) fetchMemoryDetails(ctx context.Context, tenant string, stats command.Stats) (*status.MemoryDetails, error) {
 	details := &status.MemoryDetails{
-		NearCacheBytes:  stats.NearCacheBytes,
-		IsTenantLimit:   stats.PerTenant,
-		RejectsSessions: r.rejectsNewSessions(stats),
+		NearCacheBytes: stats.NearCacheBytes,
+		IsTenantLimit:  stats.PerTenant,
 	}
 	if tenant == "" {
 		return details, nil
@@ -126,16 +125,6 @@ func (r *reporter) fetchMemoryDetails(ctx context.Context, tenant string, stats 
 	}
 	details.Categories = categorizeMemory(stats, buckets.Response.Keyspaces)
 	return details, nil
-}
-
-// typicalSessionBytes is the size of the session for which rejectsNewSessions answers.
-const typicalSessionBytes = 4 << 10
-
-// rejectsNewSessions reports whether a new session would not be admitted even after eviction.
-func (r *reporter) rejectsNewSessions(s command.Stats) bool {
-	required := s.ProtectedBytes() + typicalSessionBytes
-	valuesBlock := r.cfg.Memory.Eviction == "noeviction" && required+s.ValueBytes > s.Limit
-	return s.Limit != 0 && (required > command.AdmissionLimit(s.Limit) || valuesBlock)
 }
 
 // maxBuckets is the number of buckets listed per tenant. The rest are aggregated.
@@ -168,6 +157,19 @@ func categorizeMemory(s command.Stats, buckets []command.KeyspaceInfo) []status.
 	return categories
 }
 
+// listMemoryProblems describes the signs that the limit with the given setting is too low.
+func listMemoryProblems(setting string, contents *status.Contents) (problems []string) {
+	if contents.EvictedLabeled > 0 {
+		problems = append(problems, fmt.Sprintf("Sessions of logged-in users were evicted (%d since startup). Raise %s.",
+			contents.EvictedLabeled, setting))
+	}
+	if contents.IsNearUnevictableLimit() {
+		problems = append(problems, fmt.Sprintf(
+			"Values and locks that cannot be evicted are close to their limit. Raise %s, or set memory.eviction.", setting))
+	}
+	return problems
+}
+
 // listProblems describes the conditions in a detailed report that need an operator's attention.
 func listProblems(report *status.Report) []string {
 	problems := []string{}
@@ -175,8 +177,8 @@ func listProblems(report *status.Report) []string {
 	cluster := report.Cluster
 	if report.Contents == nil {
 		add("Sessions, locks and memory usage are unknown: %s.", report.Error)
-	} else if report.MemoryDetails.RejectsSessions {
-		add("Memory is full and new sessions are rejected. Raise memory.limit.")
+	} else {
+		problems = append(problems, listMemoryProblems("memory.limit", report.Contents)...)
 	}
 	if reason := report.Details.NotReadyReason; reason != "" {
 		add("This daemon is not ready: %s.", reason)
@@ -184,8 +186,8 @@ func listProblems(report *status.Report) []string {
 		add("%d of %d groups have no leader reachable from this node.", cluster.Leaderless, cluster.Groups)
 	}
 	for _, t := range report.Tenants {
-		if t.MemoryDetails.IsTenantLimit && t.MemoryDetails.RejectsSessions {
-			add("Tenant %s is full and its new sessions are rejected. Raise its memory_limit.", t.Name)
+		if t.MemoryDetails.IsTenantLimit {
+			problems = append(problems, listMemoryProblems("tenants."+t.Name+".memory_limit", t.Contents)...)
 		}
 	}
 	if pool := report.Pool; pool != nil && pool.Workers != nil && pool.Queue > 0 {

@@ -120,8 +120,8 @@ func TestStatus_ShowsTenantOnlyItsOwnUsage(t *testing.T) {
 	shop, main := dial(t, shopConfig), dial(t, cfg)
 	mustCall(t, shop, "kv.set", "key", "k", "value", "v")
 	wantFields := []string{
-		"connections", "evicted", "evicted_sessions", "locks", "memory", "memory_limit", "near_cache",
-		"protected_bytes", "session_user", "sessions", "uptime_ms", "values", "version", "waiters",
+		"connections", "evicted", "evicted_labeled_sessions", "evicted_sessions", "labeled_bytes", "locks", "memory", "memory_limit", "near_cache",
+		"session_user", "sessions", "unevictable_bytes", "uptime_ms", "values", "version", "waiters",
 	}
 	for c, wantValues := range map[*client.Client]int64{shop: 1, main: 0} {
 		report := mustCall(t, c, "server.status", "members", true).(map[string]any)
@@ -182,23 +182,26 @@ func TestMemoryFull_IsAProblemButKeepsTheDaemonReady(t *testing.T) {
 	c := dial(t, cfg)
 	value := strings.Repeat("x", 10_000)
 	for i := range 200 {
-		mustCall(t, c, "kv.set", "key", fmt.Sprint("k", i), "value", fmt.Sprint(i, value))
+		mustCall(t, c, "kv.set", "key", fmt.Sprint("k", i), "value", fmt.Sprint(i, value), "evictable", true)
 	}
 	if o := fetchDetails(t, a); len(o.Details.Problems) != 0 {
 		t.Errorf("problems with a full cache = %q, want none", o.Details.Problems)
 	}
-	for i := range 92 {
-		mustCall(t, c, "session.import", "id", fmt.Sprint("id", i), "data", value, "ttl_ms", 60_000)
+	for i := range 200 {
+		mustCall(t, c, "session.commit", "id", fmt.Sprint("id", i), "data", value, "label", "alice", "ttl_ms", 60_000)
 	}
-	_, err := c.Call(t.Context(), "session.commit", wire.Pairs{{Key: "id", Value: "new"}, {Key: "ttl_ms", Value: 60_000}, {Key: "data", Value: "x"}})
-	if err == nil || !strings.Contains(err.Error(), "new sessions may use 7/8 of memory.limit") {
-		t.Errorf("commit of a new session = %v, want the admission limit", err)
+	var err error
+	for i := 0; err == nil; i++ {
+		_, err = c.Call(t.Context(), "kv.set", wire.Pairs{{Key: "key", Value: fmt.Sprint("state", i)}, {Key: "value", Value: value[:900]}})
+	}
+	if !strings.Contains(err.Error(), "may use half of memory.limit; see memory.eviction") {
+		t.Errorf("write of an unevictable value = %v, want an error that names the settings", err)
 	}
 	if code, body := adminGet(t, cfg, "/readyz"); code != 200 {
 		t.Errorf("/readyz = %d %s, want 200", code, body)
 	}
-	if o := fetchDetails(t, a); len(o.Details.Problems) != 1 {
-		t.Errorf("problems = %q, want exactly one", o.Details.Problems)
+	if o := fetchDetails(t, a); len(o.Details.Problems) != 2 {
+		t.Errorf("problems = %q, want the evicted sessions and the unevictable values", o.Details.Problems)
 	}
 }
 

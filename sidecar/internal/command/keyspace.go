@@ -181,19 +181,19 @@ type Stats struct {
 	ValueBytes int64 `cbor:"5,keyasint,omitzero"` // the part of Bytes used by values
 	Evicted    int64 `cbor:"6,keyasint,omitzero"` // values evicted since startup
 
-	ProvisionalBytes int64 `cbor:"7,keyasint,omitzero"` // the part of Bytes used by evictable sessions
-	EvictedSessions  int64 `cbor:"8,keyasint,omitzero"` // since startup
-	NearCacheBytes   int64 `cbor:"9,keyasint,omitzero"` // the part of Bytes used by near cache regions
-}
+	EvictedSessions int64 `cbor:"8,keyasint,omitzero"` // since startup, excluding tombstones
+	NearCacheBytes  int64 `cbor:"9,keyasint,omitzero"` // the part of Bytes used by near cache regions
 
-// ProtectedBytes returns the memory that is never evicted: locks, established sessions and near
-// cache regions.
-func (s Stats) ProtectedBytes() int64 { return s.Bytes - s.ValueBytes - s.ProvisionalBytes }
+	UnevictableBytes int64 `cbor:"10,keyasint,omitzero"` // the part of Bytes used by named locks and unevictable values
+	LabeledBytes     int64 `cbor:"11,keyasint,omitzero"` // the part of Bytes used by labeled sessions
+	EvictedLabeled   int64 `cbor:"12,keyasint,omitzero"` // the labeled sessions among EvictedSessions
+}
 
 // omitServerTotals clears the counters that cover the whole server rather than the selected shards.
 func (c *GetStats) omitServerTotals() {
 	c.Response.Evicted = 0
 	c.Response.EvictedSessions = 0
+	c.Response.EvictedLabeled = 0
 }
 
 // merge reports the lowest limit. A sum would depend on how many servers lead a group.
@@ -206,7 +206,9 @@ func (c *GetStats) merge(parts []Command) {
 		sum.Bytes += part.Bytes
 		sum.ValueBytes += part.ValueBytes
 		sum.Evicted += part.Evicted
-		sum.ProvisionalBytes += part.ProvisionalBytes
+		sum.UnevictableBytes += part.UnevictableBytes
+		sum.LabeledBytes += part.LabeledBytes
+		sum.EvictedLabeled += part.EvictedLabeled
 		sum.EvictedSessions += part.EvictedSessions
 		sum.NearCacheBytes += part.NearCacheBytes
 		if part.Limit != 0 && (sum.Limit == 0 || part.Limit < sum.Limit) {

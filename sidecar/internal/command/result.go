@@ -68,21 +68,8 @@ type Result struct {
 	// RequiredBytes is the size that exceeded a limit: see TooLong, Full and ResponseTooLarge.
 	RequiredBytes int64 `cbor:"7,keyasint,omitzero"`
 	// Memory is set if Reason is Full.
-	Memory *MemoryUsage `cbor:"8,keyasint,omitzero"`
+	Memory *MemoryShortage `cbor:"8,keyasint,omitzero"`
 }
-
-// MemoryUsage is the estimated memory in use and the limit that applies to it.
-type MemoryUsage struct {
-	Bytes     int64 `cbor:"1,keyasint,omitzero"`
-	Limit     int64 `cbor:"2,keyasint,omitzero"` // 0: none
-	PerTenant bool  `cbor:"3,keyasint,omitzero"` // Limit is the tenant's, not the global one
-	// Admission means that Limit is an AdmissionLimit, and that Bytes excludes values.
-	Admission bool `cbor:"4,keyasint,omitzero"`
-}
-
-// AdmissionLimit returns how much of a memory limit sessions and locks may use before new sessions
-// are rejected. The remainder is left to the cache and to the growth of established sessions.
-func AdmissionLimit(limit int64) int64 { return limit - limit/8 }
 
 // Refuse returns the result of a refused command.
 func Refuse(reason Reason) Result { return Result{Status: Refused, Reason: reason} }

@@ -18,12 +18,10 @@ type SessionOpen struct {
 	// changes when the ID is destroyed. It is from the last Busy response, or 0.
 	Generation uint64 `cbor:"4,keyasint,omitzero"`
 	// SameRequest states that the caller is the request that created the session. Any other caller
-	// establishes it, which protects it from eviction.
+	// moves it to the ProtectedSessions.
 	SameRequest bool `cbor:"5,keyasint,omitzero"`
 	// Wait is how long the client may keep retrying after a Busy response.
 	Wait time.Duration `cbor:"6,keyasint,omitzero"`
-	// Successor is as in SessionCommit.
-	Successor bool `cbor:"7,keyasint,omitzero"`
 }
 
 // Op implements Command.
@@ -80,8 +78,6 @@ type SessionCommit struct {
 	TTLMillis int64  `cbor:"5,keyasint,omitzero"`
 	// Label is the label of the client's data. nil keeps the stored label, and empty removes it.
 	Label []byte `cbor:"4,keyasint,omitzero"`
-	// Establish protects the session from eviction without waiting for a second request.
-	Establish bool `cbor:"14,keyasint,omitzero"`
 	// Touch extends the lifetime without storing Value.
 	Touch bool `cbor:"7,keyasint,omitzero"`
 	// CreateIfMissing makes a touch store Value if the session does not exist.
@@ -94,9 +90,8 @@ type SessionCommit struct {
 	Mergeable bool `cbor:"11,keyasint,omitzero"`
 	// Merge is nil until the store has responded with CommitNeedsBase.
 	Merge *MergeInput `cbor:"12,keyasint,omitzero"`
-	// Successor states that the request has already read another session, as it has after an ID
-	// regeneration. The session is established, and may be created in the memory reserve.
-	Successor bool `cbor:"13,keyasint,omitzero"`
+	// Protect makes the session one of the ProtectedSessions without waiting for a second request.
+	Protect bool `cbor:"13,keyasint,omitzero"`
 }
 
 // Op implements Command.

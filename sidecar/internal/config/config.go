@@ -255,16 +255,18 @@ type Limits struct {
 type Memory struct {
 	// Limit bounds the estimated memory usage of all stored data; 0 means unlimited. auto is a
 	// quarter of the host's memory, the cgroup's memory or the data directory's file system,
-	// whichever is smallest. At the limit, values and sessions that only one request has used are
-	// evicted, and writes that still do not fit are rejected. Established sessions and locks are
-	// never evicted. Allow about a third more for the process as a whole.
+	// whichever is smallest. At the limit, cache entries and the least recently used sessions are
+	// evicted. Sessions and values are each guaranteed half of it. Locks are never evicted.
 	Limit AutoSize `key:"limit" default:"auto" min:"0" max:"16777216MiB"`
 
-	// Eviction is the policy for evicting values at a memory limit.
-	//   - lru: evict the least recently used values, approximated by sampling.
-	//   - volatile-ttl: evict the values closest to expiry, and never those without a TTL.
-	//   - noeviction: reject writes instead.
-	Eviction string `key:"eviction" default:"lru" oneof:"lru volatile-ttl noeviction"`
+	// Eviction selects the values that may be evicted at a memory limit, like maxmemory-policy in
+	// Redis. It does not apply to sessions, or to the entries that the cache drivers write, which
+	// are always evictable. Values that cannot be evicted may use half of a limit, and further
+	// writes of such values are rejected.
+	//   - noeviction: none.
+	//   - volatile-lru: those that have a TTL, least recently used first.
+	//   - allkeys-lru: all, least recently used first.
+	Eviction string `key:"eviction" default:"noeviction" oneof:"noeviction volatile-lru allkeys-lru"`
 
 	// NearCache is the size of each tenant's near cache: shared memory from which the extension
 	// reads values without a request. It is allocated on first use and counts toward limit and the

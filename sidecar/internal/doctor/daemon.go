@@ -137,11 +137,11 @@ func (d *daemon) checkVersion(c check, version string) {
 	c.pass("the daemon and this command are version %s", version)
 }
 
-// memoryWarningPercent is the share of a memory limit at which data that is never evicted is a
-// concern. It leaves time to react before it reaches command.AdmissionLimit.
-const memoryWarningPercent = 70
+// labeledWarningPercent is the part of a memory limit that labeled sessions are guaranteed: three
+// quarters of the sessions' half, less the lock reserve and the near cache.
+const labeledWarningPercent = 33
 
-// checkMemory ignores data that can be evicted, because a cache is expected to fill its limit.
+// checkMemory ignores the cache and anonymous sessions, which are expected to fill the limit.
 func (d *daemon) checkMemory(c check) {
 	if d.detailed.Contents == nil {
 		c.skip(fixDaemonFirst, "the usage is unknown: %s", d.detailed.Error)
@@ -164,24 +164,19 @@ func (d *daemon) checkMemoryLimit(c check, setting string, m *status.Contents) {
 		c.warn(fmt.Sprintf("Set %s %s.", setting, where), "there is no memory limit, so a flood of sessions can kill the daemon")
 		return
 	}
-	nearCacheBytes := m.MemoryDetails.NearCacheBytes
-	sessionBytes := m.ProtectedBytes - nearCacheBytes
-	percent := m.ProtectedBytes * 100 / m.MemoryLimit
-	share := fmt.Sprintf("%d%% of %s (%s)", percent, setting, formatBytes(m.MemoryLimit))
-	alternative := "shorten session.gc_maxlifetime"
-	if nearCacheBytes > 0 {
-		share = fmt.Sprintf("and the near cache %s, together %s", formatBytes(nearCacheBytes), share)
-	}
-	if nearCacheBytes > sessionBytes {
-		alternative = "lower memory.near_cache"
-	}
-	usage := fmt.Sprintf("established sessions and locks take %s, %s", formatBytes(sessionBytes), share)
-	fix := fmt.Sprintf("Raise %s to %dMiB %s. Or %s.", setting, max(1, 2*m.MemoryLimit>>20), where, alternative)
+	labeledPercent := m.LabeledBytes * 100 / m.MemoryLimit
+	usage := fmt.Sprintf("labeled sessions take %d%% of %s (%s), and values and locks that cannot be evicted %d%%",
+		labeledPercent, setting, formatBytes(m.MemoryLimit), m.UnevictableBytes*100/m.MemoryLimit)
+	raise := fmt.Sprintf("Raise %s to %dMiB %s.", setting, max(1, 2*m.MemoryLimit>>20), where)
 	switch {
-	case m.MemoryDetails.RejectsSessions:
-		c.fail(fix, "new sessions are rejected; %s", usage)
-	case percent >= memoryWarningPercent:
-		c.warn(fix, "%s", usage)
+	case m.EvictedLabeled > 0:
+		c.fail(raise+" Or shorten session.gc_maxlifetime.",
+			"sessions of logged-in users were evicted (%d since startup); %s", m.EvictedLabeled, usage)
+	case m.IsNearUnevictableLimit():
+		c.warn(raise+" If the values are a cache, set memory.eviction to allkeys-lru instead.",
+			"%s; their writes are rejected at about half of the limit", usage)
+	case labeledPercent >= labeledWarningPercent:
+		c.warn(raise+" Or shorten session.gc_maxlifetime.", "%s; a full store would evict labeled sessions", usage)
 	default:
 		c.pass("%s", usage)
 	}

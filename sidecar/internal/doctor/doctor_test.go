@@ -21,23 +21,18 @@ func expectStatus(t *testing.T, name string, run func(check), want Status) {
 
 func TestCheckMemory_Thresholds(t *testing.T) {
 	for _, c := range []struct {
-		protected, limit int64
-		want             Status
-	}{{69, 100, OK}, {70, 100, Warning}, {1, 0, Warning}} {
+		contents status.Contents
+		want     Status
+	}{
+		{status.Contents{Memory: 100, LabeledBytes: 32, UnevictableBytes: 39, EvictedSessions: 1, MemoryLimit: 100}, OK},
+		{status.Contents{LabeledBytes: 33, MemoryLimit: 100}, Warning},
+		{status.Contents{UnevictableBytes: 40, MemoryLimit: 100}, Warning},
+		{status.Contents{EvictedLabeled: 1, MemoryLimit: 100}, Failed},
+		{status.Contents{}, Warning},
+	} {
 		d := new(daemon)
-		d.detailed.Contents = &status.Contents{ProtectedBytes: c.protected, MemoryLimit: c.limit, MemoryDetails: new(status.MemoryDetails)}
+		d.detailed.Contents = &c.contents
 		expectStatus(t, "memory", d.checkMemory, c.want)
-	}
-}
-
-func TestCheckMemory_ReportsNearCacheSeparately(t *testing.T) {
-	d := new(daemon)
-	d.detailed.Contents = &status.Contents{ProtectedBytes: 8 << 20, MemoryLimit: 10 << 20, MemoryDetails: &status.MemoryDetails{NearCacheBytes: 7 << 20}}
-	r := &Report{Status: OK}
-	d.checkMemory(r.begin("memory", "subject"))
-	const want = "sessions and locks take 1.0 MiB, and the near cache 7.0 MiB, together 80%"
-	if f := r.Findings[0]; r.Status != Warning || !strings.Contains(f.Message, want) || !strings.Contains(f.Fix, "memory.near_cache") {
-		t.Errorf("got %+v, want a warning with %q and a fix for the near cache", f, want)
 	}
 }
 

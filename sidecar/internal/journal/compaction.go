@@ -70,10 +70,6 @@ func (u diskUsage) wantedReserve() int64 {
 // room returns the space that is left for segments once the reserve is complete.
 func (u diskUsage) room() int64 { return u.free + u.reserved - u.wantedReserve() }
 
-// budget returns the size of the data for which the disk holds a snapshot, its successor and the
-// segments in between.
-func (u diskUsage) budget() int64 { return u.free/3 + (u.reserved+u.segments+u.snapshot)/3 }
-
 func (u diskUsage) snapshotFits() bool { return u.live+rotationBytes <= u.reserved+u.free }
 
 // measureDisk returns the current usage. The caller holds mu.
@@ -103,7 +99,6 @@ func (c *compactor) measureDisk() (u diskUsage, err error) {
 func (c *compactor) adjustReserve() diskUsage {
 	u, err := c.measureDisk()
 	if err == nil {
-		c.store.SetDiskBudget(u.budget())
 		size := u.wantedReserve()
 		if u.room() < 0 {
 			// Half of the space still allows recovery once enough has expired. Taking all of it

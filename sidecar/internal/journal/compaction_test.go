@@ -29,7 +29,7 @@ const (
 func writeSession(s *store.Store, j *Journal, n int) error {
 	s.Apply(&command.SessionCommit{
 		Header: command.Header{Now: now, Key: fmt.Append(nil, "session", n)},
-		Value:  []byte(strings.Repeat("x", 8<<10)), TTLMillis: testSessionTTL, Establish: true,
+		Value:  []byte(strings.Repeat("x", 8<<10)), TTLMillis: testSessionTTL, Protect: true,
 	})
 	defer j.background.wait()
 	return j.Commit()

@@ -18,7 +18,7 @@ func openWithLimit(t *testing.T, cfg Config) (*store.Store, *Journal) {
 	t.Helper()
 	cfg.Log = slog.New(slog.DiscardHandler)
 	cfg.Clock = func() int64 { return now + 60_000 }
-	s := store.New(store.Limits{Total: replayLimit})
+	s := store.New(store.Limits{Total: replayLimit, Eviction: store.AllKeysLRU})
 	j := New(cfg, s)
 	check.Must(t, j.Open())
 	if size := s.Size(); size > replayLimit*5/4 {

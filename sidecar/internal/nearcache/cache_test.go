@@ -165,9 +165,9 @@ func TestExpiry_EndsHitsWithoutASweep(t *testing.T) {
 
 func TestEviction_Invalidates(t *testing.T) {
 	f := newStandalone(t)
-	f.set("k", "v")
+	f.do(&command.Set{Header: header("k"), Value: []byte("v"), Evictable: true})
 	f.warm("k")
-	f.store.Evict(store.Excess{Tenant: testTenant, Bytes: 1}, command.ShardOfKey([]byte("k")), f.now())
+	f.store.Evict(store.Excess{Tenant: testTenant, Bytes: 1}, f.now(), nil)
 	if got := f.get("k"); got != missing {
 		t.Errorf("an evicted key reads as %q", got)
 	}
@@ -450,7 +450,7 @@ func TestAtomicBatch_AcrossGroupsReachesTheCluster(t *testing.T) {
 
 func TestRegion_IsChargedOnFirstUse(t *testing.T) {
 	const limit = 2 * MinSize
-	f := newFixture(t, store.Limits{Total: 100 * MinSize, Tenants: map[string]int64{testTenant: limit, "large": limit}}, nil)
+	f := newFixture(t, store.Limits{Total: 100 * MinSize, Tenants: map[string]int64{testTenant: limit, "large": limit}, Eviction: store.AllKeysLRU}, nil)
 	usage := func(tenant string) command.Stats {
 		stats := &command.GetStats{Header: command.Header{Keyspace: command.Keyspace{Tenant: tenant}}}
 		f.do(stats)
@@ -461,12 +461,12 @@ func TestRegion_IsChargedOnFirstUse(t *testing.T) {
 			f.set(fmt.Sprint(i, k, "-"), strings.Repeat("x", 1000))
 		}
 	}
-	if protected := usage("").ProtectedBytes(); protected != 0 {
-		t.Errorf("%d bytes are charged before the first read", protected)
+	if charged := usage("").NearCacheBytes; charged != 0 {
+		t.Errorf("%d bytes are charged before the first read", charged)
 	}
 	f.attach()
 	for _, tenant := range []string{testTenant, ""} {
-		if s := usage(tenant); s.ProtectedBytes() != MinSize || s.Bytes > limit || f.store.Size() != s.ValueBytes {
+		if s := usage(tenant); s.NearCacheBytes != MinSize || s.Bytes > limit || f.store.Size() != s.ValueBytes {
 			t.Errorf("usage of %q = %+v, with %d bytes of entries", tenant, s, f.store.Size())
 		}
 	}
@@ -474,8 +474,8 @@ func TestRegion_IsChargedOnFirstUse(t *testing.T) {
 		t.Error("a region exceeds its tenant's limit")
 	}
 	check.Must(t, f.Close())
-	if protected := usage("").ProtectedBytes(); protected != 0 {
-		t.Errorf("%d bytes are charged after Close", protected)
+	if charged := usage("").NearCacheBytes; charged != 0 {
+		t.Errorf("%d bytes are charged after Close", charged)
 	}
 }
 

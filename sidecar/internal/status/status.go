@@ -61,24 +61,35 @@ type Usage struct {
 
 // Contents counts what is stored.
 type Contents struct {
-	Sessions        int   `json:"sessions"`
-	Locks           int   `json:"locks"`
-	Values          int   `json:"values"`
-	Memory          int64 `json:"memory"`
-	MemoryLimit     int64 `json:"memory_limit"`    // 0 if unlimited
-	ProtectedBytes  int64 `json:"protected_bytes"` // never evicted
-	Evicted         int64 `json:"evicted"`         // values
-	EvictedSessions int64 `json:"evicted_sessions"`
+	Sessions         int   `json:"sessions"`
+	Locks            int   `json:"locks"`
+	Values           int   `json:"values"`
+	Memory           int64 `json:"memory"`
+	MemoryLimit      int64 `json:"memory_limit"`      // 0 if unlimited
+	UnevictableBytes int64 `json:"unevictable_bytes"` // named locks, and values that cannot be evicted
+	LabeledBytes     int64 `json:"labeled_bytes"`     // sessions that have a label
+	Evicted          int64 `json:"evicted"`           // values
+	EvictedSessions  int64 `json:"evicted_sessions"`
+	EvictedLabeled   int64 `json:"evicted_labeled_sessions"` // included in EvictedSessions
 
 	MemoryDetails *MemoryDetails `json:"memory_details,omitempty"`
 }
 
+// unevictableWarningPercent leaves time to react before writes are rejected, which happens at a
+// little under half of the limit.
+const unevictableWarningPercent = 40
+
+// IsNearUnevictableLimit reports whether writes of values that cannot be evicted will soon be
+// rejected, or already are.
+func (c *Contents) IsNearUnevictableLimit() bool {
+	return c.MemoryLimit != 0 && c.UnevictableBytes*100/c.MemoryLimit >= unevictableWarningPercent
+}
+
 // MemoryDetails breaks down Contents.Memory.
 type MemoryDetails struct {
-	NearCacheBytes  int64      `json:"near_cache_bytes"`     // included in ProtectedBytes
-	IsTenantLimit   bool       `json:"is_tenant_limit"`      // MemoryLimit is the tenant's own
-	RejectsSessions bool       `json:"rejects_sessions"`     // a new session would not be admitted
-	Categories      []Category `json:"categories,omitempty"` // only for a Tenant
+	NearCacheBytes int64      `json:"near_cache_bytes"`
+	IsTenantLimit  bool       `json:"is_tenant_limit"`      // MemoryLimit is the tenant's own
+	Categories     []Category `json:"categories,omitempty"` // only for a Tenant
 }
 
 // Category is the memory usage of one kind of entries, such as a bucket.

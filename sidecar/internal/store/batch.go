@@ -47,17 +47,17 @@ func (s *Store) prepareBatch(c *command.Batch) {
 	if len(c.Commands) == 0 {
 		return
 	}
-	var need int64
+	need := demand{class: command.EvictableValues} // each command checks the limit of its own class
 	for _, member := range c.Commands {
 		command.ResetResponse(member)
 		s.prepare(member)
 		_, memory := estimateWrite(member)
-		need += memory
+		need.bytes += memory
 	}
-	if !s.total.fits(need) || !s.tenant(c.Keyspace.Tenant).usage.fits(need) {
+	if need.bytes > 0 {
 		first := c.Header
 		first.Key = c.Commands[0].Head().Key
-		s.newEvictor(&first).makeRoom(need, keepProvisionalReserve)
+		s.newEvictor(&first).makeRoom(need, 0)
 	}
 }
 
@@ -216,6 +216,7 @@ func moveValue(c *command.Rename, from, to *shard) command.Result {
 	renamed.tail = moved.tail
 	renamed.hash = moved.hash
 	renamed.uncompressedLen = moved.uncompressedLen
+	renamed.isCacheEntry = moved.isCacheEntry
 	renamed.revision = to.nextRevision(c.Now)
 	to.chargeValue(renamed, cost+valueCost(len(renamed.key)))
 	to.setExpiry(renamed, moved.dueAt)

@@ -11,7 +11,7 @@ import (
 
 // ChecksumVersion identifies what Checksum covers. Checksums of different versions are not
 // comparable, so any change to this file must increment it.
-const ChecksumVersion = 4
+const ChecksumVersion = 5
 
 // Checksum calls report with a checksum of the entries in one shard of every tenant, expired or
 // not. The shard stays locked until report returns, so the checksum covers exactly the changes that
@@ -81,11 +81,11 @@ func (c *checksummer) writeHolder(h *lockHolder) {
 func (c *checksummer) addSession(sess *session) {
 	c.beginEntry(recSessionData, sess.keyspace.name, sess.key)
 	c.writeNumbers(uint64(sess.expiresAt), sess.fencingToken, sess.destroyRevision, uint64(sess.tombstoneUntil))
-	c.writeNumbers(protowire.EncodeBool(sess.established), protowire.EncodeBool(sess.imported))
-	c.writeBytes(bytesOf(sess.owner))
+	c.writeNumbers(protowire.EncodeBool(sess.protected), protowire.EncodeBool(sess.imported))
+	c.writeBytes(bytesOf(sess.ownerName()))
 	c.writeHolder(sess.holder)
 	if sess.data != nil {
-		c.writeNumbers(sess.dataRevision)
+		c.writeNumbers(sess.dataRevision, sess.firstRevision)
 		c.writeBytes(bytesOf(sess.labelText()))
 		c.writeBytes(sess.data)
 	}
@@ -104,7 +104,7 @@ func (c *checksummer) addLock(l *lock) {
 
 func (c *checksummer) addValue(v *value) {
 	c.beginEntry(recValue, v.bucket.name, v.key)
-	c.writeNumbers(uint64(v.dueAt), v.revision)
+	c.writeNumbers(uint64(v.dueAt), v.revision, protowire.EncodeBool(v.isCacheEntry))
 	if v.hash == nil {
 		// Replicas may split a string differently between its data and its tail.
 		_, _ = c.digest.Write(v.data) // never fails

@@ -12,12 +12,17 @@ func (sh *shard) checkWrite(sess *session, g *command.Guard, now int64) command.
 	if reason := sh.checkFencingToken(sess, g, now); reason != command.NoReason {
 		return reason
 	}
-	// Tombstones expire, and an expired session cannot be revoked. A client without a lock must
-	// therefore not recreate the session that it read.
-	if len(g.Token) == 0 && g.Revision != 0 && !sess.exists(now) {
+	// Tombstones expire or are evicted, and an expired session cannot be revoked. A client without a
+	// lock must therefore neither recreate the session that it read, nor overwrite its successor.
+	if len(g.Token) == 0 && g.Revision != 0 && (!sess.exists(now) || sess.wasCreatedAfter(g.Revision)) {
 		return command.Destroyed
 	}
 	return command.NoReason
+}
+
+// wasCreatedAfter reports whether revision belongs to an earlier session with the same ID.
+func (sess *session) wasCreatedAfter(revision uint64) bool {
+	return revision != command.StaleRevision && revision < sess.firstRevision
 }
 
 // changedSince reports whether the session differs from the revision that a client read. An
@@ -64,21 +69,18 @@ func (sh *shard) commitSession(sess *session, c *command.SessionCommit) command.
 func (sh *shard) writeSession(sess *session, c *command.SessionCommit) command.Result {
 	exists := sess.exists(c.Now)
 	storesData := !c.Touch || !exists
-	established := c.Establish || c.Successor || (sess != nil && sess.established)
+	isProtected := c.Protect || exists && sess.protected
 	if storesData {
-		delta := sess.growth(c)
-		grows := delta > 0 || !exists
-		if !established && grows && !sh.admits(delta) {
-			return sh.notAdmitted(delta)
-		}
-		if !sh.fitsSession(delta, c.Successor) {
-			return sh.outOfMemory(delta)
+		isLabeled := len(c.Label) > 0 || c.Label == nil && exists && sess.label != nil
+		need := demand{class: sessionClass(isLabeled, isProtected), bytes: sess.growth(c)}
+		if !sh.fits(need) {
+			return sh.outOfMemory(need)
 		}
 	}
 	// The label describes the client's data, which a touch leaves in place only if it is current.
 	setsLabel := c.Label != nil && (storesData || !sess.changedSince(c.Revision, c.Now))
 	sess = sh.claimSession(sess, &c.Header)
-	sess.established = established
+	sess.protected = isProtected
 	if !exists {
 		sess.removeLabel()
 	}
@@ -92,6 +94,9 @@ func (sh *shard) writeSession(sess *session, c *command.SessionCommit) command.R
 		sess.dataRevision = sh.nextRevision(c.Now)
 		sess.mergeable = c.Mergeable
 		revision = sess.dataRevision
+	}
+	if !exists {
+		sess.firstRevision = revision
 	}
 	if setsLabel && string(c.Label) != sess.labelText() {
 		sess.setLabel(string(c.Label))

@@ -59,6 +59,6 @@ func (sh *shard) leaveCopy(sess *session, c *command.Header) {
 	copied.dataRevision = sh.nextRevision(c.Now)
 	copied.expiresAt = sess.waitersUntil
 	copied.owner = sess.owner
-	copied.established = sess.established
+	copied.protected = true
 	sh.saveSession(copied, c.Now)
 }

@@ -27,7 +27,7 @@
 //   - Release, renewal and commit verify the full lock token and take effect atomically.
 //   - A session write is rejected if another client has since acquired the lock, if the session was
 //     destroyed after it was read, or if the history needed to rule this out has been purged.
-//   - Established sessions and locks are never evicted.
+//   - Locks and locked sessions are never evicted.
 //
 // Listings and scans visit one shard at a time and are not point-in-time snapshots.
 package store

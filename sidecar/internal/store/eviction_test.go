@@ -2,6 +2,7 @@ package store
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 
@@ -19,7 +20,10 @@ func newFloodFixture(t *testing.T, limits Limits) *fixture {
 }
 
 // visit performs one locked request and returns the result of its commit.
-func (fx *fixture) visit(id, data string) command.Result {
+func (fx *fixture) visit(id, data string) command.Result { return fx.visitAs("", id, data) }
+
+// visitAs is like visit for a user who is logged in, unless label is empty.
+func (fx *fixture) visitAs(label, id, data string) command.Result {
 	fx.now++
 	claim := command.Claim{Token: []byte("token"), Lease: millis(30_000)}
 	open := commandtest.Run(fx.apply, &command.SessionOpen{Header: forKey(id), Claim: claim})
@@ -28,7 +32,7 @@ func (fx *fixture) visit(id, data string) command.Result {
 	}
 	return fx.apply(&command.SessionCommit{
 		Header: forKey(id), Guard: command.Guard{Token: claim.Token, FencingToken: open.Response.FencingToken},
-		Value: []byte(data), TTLMillis: 3_600_000, Release: true,
+		Value: []byte(data), Label: []byte(label), TTLMillis: 3_600_000, Release: true,
 	})
 }
 
@@ -55,132 +59,321 @@ func (fx *fixture) memoryStats() command.Stats {
 	return commandtest.Run(fx.apply, &command.GetStats{}).Response
 }
 
+func (fx *fixture) cache(key string, size int) command.Result {
+	return fx.apply(&command.Set{Header: forKey(key), Value: randomBytes(size), Evictable: true})
+}
+
 func (fx *fixture) fillCache(bytes int) {
+	fx.t.Helper()
 	for i := range bytes / 1000 {
-		fx.set(fmt.Sprint("value", i), string(randomBytes(800)), 0)
+		if r := fx.cache(fmt.Sprint("value", i), 800); !r.Applied {
+			fx.t.Fatalf("cache write %d = %+v, want it applied", i, r)
+		}
 	}
 }
 
-func (sh *shard) assertProvisionalIndex(t testing.TB) {
+// fillUnevictable writes plain values until one is rejected, and returns their number.
+func (fx *fixture) fillUnevictable() (n int) {
+	fx.t.Helper()
+	for ; n < floodLimit; n++ {
+		if r := fx.apply(&command.Set{Header: forKey(fmt.Sprint("state", n)), Value: randomBytes(800)}); !r.Applied {
+			assertRejected(fx.t, "set", r, command.Full)
+			break
+		}
+	}
+	return n
+}
+
+// percentOfLimit returns the memory of some classes, in percent of floodLimit.
+func (fx *fixture) percentOfLimit(classes ...command.MemoryClass) (percent int64) {
+	for _, class := range classes {
+		percent += fx.store.total.classBytes[class].Load()
+	}
+	return percent * 100 / floodLimit
+}
+
+func (fx *fixture) assertPercent(name string, low, high int64, classes ...command.MemoryClass) {
+	fx.t.Helper()
+	if got := fx.percentOfLimit(classes...); got < low || got > high {
+		fx.t.Errorf("%s take %d%% of the limit, want %d to %d", name, got, low, high)
+	}
+}
+
+// assertEvictionIndexes checks the LRU heaps, the division of the value lists and the class charges.
+func (sh *shard) assertEvictionIndexes(t testing.TB) {
 	t.Helper()
-	var bytes int64
+	var bytes [command.MemoryClassCount]int64
 	for _, ks := range sh.keyspaces {
 		for _, sess := range ks.sessions {
-			indexed := sess.provisionalIndex != 0 && sh.provisional[sess.provisionalIndex-1] == sess
-			if indexed != sess.isProvisional() {
-				t.Fatalf("session %s: indexed = %v, but provisional = %v", sess.key, indexed, !indexed)
+			if sess.class != sess.classify() || sh.lru[sess.class][sess.lruIndex-1] != sess {
+				t.Fatalf("session %s is misplaced: class %d, want %d", sess.key, sess.class, sess.classify())
 			}
-			if !indexed {
-				continue
+			if sess.usedUntil() < sh.tenant.oldestUse[sess.class][sh.number].Load() {
+				t.Fatalf("session %s is older than the oldest of its shard", sess.key)
 			}
-			bytes += int64(sess.cost)
-			if sess.evictionRank() < sh.tenant.firstProvisional[sh.number].Load() {
-				t.Fatalf("session %s ranks before the first provisional session of its shard", sess.key)
-			}
+			bytes[sess.class] += int64(sess.cost)
+		}
+		for _, l := range ks.locks {
+			bytes[command.NamedLocks] += l.charged
 		}
 	}
-	if charged := sh.classBytes[ProvisionalSessions]; bytes != charged {
-		t.Fatalf("shard %d: provisional sessions take %d bytes, but %d are charged", sh.number, bytes, charged)
+	for _, b := range sh.buckets {
+		overheadClass := command.EvictableValues
+		for i, v := range b.valueList {
+			class := sh.store.valueClass(v.isCacheEntry, v.dueAt)
+			if int(v.listIndex) != i || v.class() != class {
+				t.Fatalf("value %s is misplaced: class %d, want %d", v.key, v.class(), class)
+			}
+			bytes[class] += v.cost
+			overheadClass = max(overheadClass, class)
+		}
+		bytes[overheadClass] += bucketCost(b.name.Bucket)
+	}
+	if bytes != sh.classBytes {
+		t.Fatalf("shard %d: the classes take %d bytes, but %d are charged", sh.number, bytes, sh.classBytes)
 	}
 }
 
-func TestGuarantee7_FloodSparesEstablishedSessionsAndTheCache(t *testing.T) {
-	for name, limits := range map[string]Limits{
+// botRequests returns one step of each kind of flood, which adds about 1 KiB or a tombstone.
+func botRequests(fx *fixture) map[string]func(i int) {
+	data := strings.Repeat("x", 800)
+	return map[string]func(int){
+		"cookieless": func(i int) { fx.mustVisit(fmt.Sprint("bot", i), data) },
+		"returning": func(i int) {
+			fx.mustVisit(fmt.Sprint("bot", i), data)
+			fx.mustVisit(fmt.Sprint("bot", i), data)
+		},
+		"growing": func(i int) { fx.mustVisit(fmt.Sprint("bot", i/20), strings.Repeat(data, 1+i%20)) },
+		"regenerating": func(i int) {
+			fx.mustVisit(fmt.Sprint("bot", i), data)
+			fx.mustVisit(fmt.Sprint("bot", i), data)
+			fx.apply(&command.SessionDestroy{Header: forKey(fmt.Sprint("bot", i))})
+		},
+		"abandoning locks": func(i int) {
+			fx.now++
+			fx.open(fmt.Sprint("bot", i), "token", 30_000)
+			fx.apply(&command.SessionRevoke{Header: forKey(fmt.Sprint("bot", i)), Token: []byte("token")})
+		},
+	}
+}
+
+func TestGuarantee7_FullStoreKeepsServing(t *testing.T) {
+	for limitName, limits := range map[string]Limits{
 		"global": {Total: floodLimit}, "tenant": {Tenants: map[string]int64{"default": floodLimit}},
-		"volatile-ttl": {Total: floodLimit, Eviction: EvictVolatileTTL}, "noeviction": {Total: floodLimit, Eviction: EvictNone},
 	} {
-		t.Run(name, func(t *testing.T) {
-			fx := newFloodFixture(t, limits)
-			fx.fillCache(floodLimit / 2)
-			values := fx.valueCount()
-			fx.mustVisit("returned", "")
-			fx.mustVisit("returned", "")
-			fx.mustVisit("read", "cart")
-			fx.apply(&command.SessionOpen{Header: forKey("read")})
-			fx.apply(&command.SessionCommit{Header: forKey("imported"), Value: []byte("x"), TTLMillis: 3_600_000, Establish: true})
-			fx.mustVisit("reopened", "cart")
-			fx.apply(&command.SessionOpen{Header: forKey("reopened"), SameRequest: true})
-
-			fx.flood("empty", "")
-			fx.flood("token", strings.Repeat("x", 200))
-
-			for id, want := range map[string]bool{"returned": true, "read": true, "imported": true, "reopened": false} {
-				if got := fx.hasSession(id); got != want {
-					t.Errorf("session %s exists = %v, want %v", id, got, want)
+		for floodName := range botRequests(nil) {
+			t.Run(limitName+"/"+floodName, func(t *testing.T) {
+				fx := newFloodFixture(t, limits)
+				request := botRequests(fx)[floodName]
+				fx.fillCache(2 * floodLimit)
+				fx.visitAs("alice", "idle user", "cart")
+				fx.mustVisit("shopper", "cart")
+				fx.set("counter", "1", 0)
+				for i := range 10_000 {
+					request(i)
+					if i%100 != 0 {
+						continue
+					}
+					if !fx.hasSession("shopper") {
+						t.Fatalf("an active visitor lost the session after %d requests", i)
+					}
+					fx.mustVisit("shopper", "cart")
+					lock, login := fx.acquire("job", "token", 1, false), fx.visitAs("bob", fmt.Sprint("login", i), "user")
+					if cached := fx.cache("page", 800); !lock.Applied || !login.Applied || !cached.Applied {
+						t.Fatalf("after %d requests: lock %+v, login %+v, cache write %+v", i, lock.Result, login, cached)
+					}
 				}
-			}
-			if got := fx.valueCount(); got != values {
-				t.Errorf("%d of %d values are left", got, values)
-			}
-			fx.mustVisit("returned", strings.Repeat("x", 50_000))
-		})
-	}
-}
-
-func TestEviction_TakesEmptySessionsFirstThenTheOldest(t *testing.T) {
-	fx := newFloodFixture(t, Limits{Total: floodLimit})
-	fx.mustVisit("login", "user")
-	fx.flood("empty", "")
-	fx.flood("serialized", "a:0:{}")
-	if !fx.hasSession("login") {
-		t.Error("empty sessions displaced a session with data")
-	}
-	fx.flood("bot", "token")
-	if fx.hasSession("login") {
-		t.Error("the oldest session was not evicted")
-	}
-	total := int(4 * floodLimit / sessionCost(8, len("token")))
-	for i := total - fx.memoryStats().Sessions; i < total; i++ {
-		if !fx.hasSession(fmt.Sprint("bot", i)) {
-			t.Fatalf("session %d of %d was evicted before an older one", i, total)
+				if s := fx.memoryStats(); s.EvictedLabeled != 0 || !fx.hasSession("idle user") || s.Bytes > floodLimit {
+					t.Errorf("stats = %+v, want the limit kept and no labeled session evicted", s)
+				}
+				if got := fx.get("counter"); got != "1" {
+					t.Errorf("counter = %q, want it unchanged", got)
+				}
+				fx.assertPercent("values", 47, 97, command.EvictableValues)
+			})
 		}
 	}
 }
 
-func TestEviction_FullCacheLeavesAReserveToNewSessions(t *testing.T) {
-	fx := newFloodFixture(t, Limits{Total: floodLimit})
-	fx.fillCache(2 * floodLimit)
-	fx.flood("bot", "token")
-	fx.fillCache(2 * floodLimit)
-	if s := fx.memoryStats(); s.ProvisionalBytes < floodLimit*24/100 || s.ValueBytes < floodLimit*74/100 {
-		t.Errorf("sessions take %d bytes and values %d, want a quarter and three quarters", s.ProvisionalBytes, s.ValueBytes)
-	}
-}
-
-func TestEviction_EstablishedSessionsKeepHeadroom(t *testing.T) {
+func TestEviction_CookielessFloodSparesProtectedSessions(t *testing.T) {
 	fx := newFloodFixture(t, Limits{Total: floodLimit})
 	fx.fillCache(floodLimit)
-	fx.mustVisit("user", "cart")
-	fx.mustVisit("user", "cart")
-	var r command.Result
-	for i := 0; r.Status == command.OK; i++ { // bots that return their cookies
-		if r = fx.visit(fmt.Sprint("bot", i), ""); r.Status == command.OK {
-			fx.mustVisit(fmt.Sprint("bot", i), "")
+	fx.mustVisit("returned", "")
+	fx.mustVisit("returned", "")
+	fx.mustVisit("read", "cart")
+	fx.apply(&command.SessionOpen{Header: forKey("read")})
+	fx.apply(&command.SessionCommit{Header: forKey("successor"), Value: []byte("x"), TTLMillis: 3_600_000, Protect: true})
+	fx.mustVisit("reopened", "cart")
+	fx.apply(&command.SessionOpen{Header: forKey("reopened"), SameRequest: true})
+
+	fx.flood("bot", "token")
+	assertRejected(t, "a huge first visit", fx.visit("huge", strings.Repeat("x", floodLimit/2)), command.Full)
+
+	for id, want := range map[string]bool{"returned": true, "read": true, "successor": true, "reopened": false} {
+		if got := fx.hasSession(id); got != want {
+			t.Errorf("session %s exists = %v, want %v", id, got, want)
 		}
 	}
-	if r.Reason != command.Full || !r.Memory.Admission {
-		t.Fatalf("result = %+v, want a rejection by the admission limit", r)
-	}
-	if s := fx.memoryStats(); s.ValueBytes < floodLimit/9 {
-		t.Errorf("values take %d bytes, want about an eighth of the limit", s.ValueBytes)
-	}
-	fx.mustVisit("user", strings.Repeat("x", floodLimit/10))
 }
 
-func TestEviction_ReclaimsTombstonesOfProvisionalSessions(t *testing.T) {
+func TestEviction_TakesTheLeastRecentlyUsedSession(t *testing.T) {
+	for _, name := range []string{"cookieless", "returning"} {
+		fx := newFloodFixture(t, Limits{Total: floodLimit})
+		const total = 4000
+		for i := range total {
+			botRequests(fx)[name](i)
+		}
+		for i := total - fx.memoryStats().Sessions; i < total; i++ {
+			if !fx.hasSession(fmt.Sprint("bot", i)) {
+				t.Fatalf("%s: session %d of %d was evicted before an older one", name, i, total)
+			}
+		}
+	}
+}
+
+func TestEviction_ReadsAndTouchesCountAsUses(t *testing.T) {
 	fx := newFloodFixture(t, Limits{Total: floodLimit})
-	stale := commandtest.Run(fx.apply, &command.SessionOpen{Header: forKey("bot0"), Claim: command.Claim{Token: []byte("token")}})
-	for i := range 4 * floodLimit / sessionCost(8, 0) {
-		fx.mustVisit(fmt.Sprint("bot", i), "token")
-		fx.apply(&command.SessionDestroy{Header: forKey(fmt.Sprint("bot", i))})
+	fx.mustVisit("read", "cart")
+	fx.mustVisit("touched", "cart")
+	for i := range 4000 {
+		botRequests(fx)["returning"](i)
+		if i%100 == 0 {
+			fx.apply(&command.SessionOpen{Header: forKey("read")})
+			fx.commit("touched", &command.SessionCommit{Touch: true, TTLMillis: 3_600_000})
+		}
 	}
-	r := fx.apply(&command.SessionCommit{
-		Header: forKey("bot0"), Guard: command.Guard{Token: []byte("token"), FencingToken: stale.Response.FencingToken},
-		Value: []byte("x"), TTLMillis: 1000,
-	})
-	if r.Reason != command.TokenExpired {
-		t.Errorf("late write after the eviction of a tombstone = %+v, want TokenExpired", r)
+	if !fx.hasSession("read") || !fx.hasSession("touched") {
+		t.Error("a session in use was evicted")
 	}
+}
+
+func TestEviction_DividesMemoryIntoShares(t *testing.T) {
+	fx := newFloodFixture(t, Limits{Total: floodLimit})
+	data := strings.Repeat("x", 800)
+	for i := range 2000 {
+		fx.visitAs(fmt.Sprint("user", i), fmt.Sprint("user", i), data)
+	}
+	fx.assertPercent("labeled sessions alone", 96, 97, command.LabeledSessions)
+	if s := fx.memoryStats(); s.EvictedLabeled == 0 || s.EvictedLabeled != s.EvictedSessions || !fx.hasSession("user1999") {
+		t.Errorf("stats = %+v, want the oldest labeled sessions evicted and counted", s)
+	}
+	for i := range 2000 {
+		botRequests(fx)["returning"](i)
+	}
+	fx.flood("cookieless", data)
+	fx.assertPercent("labeled sessions", 71, 73, command.LabeledSessions)
+	fx.assertPercent("protected sessions", 11, 13, command.ProtectedSessions)
+
+	fx.fillCache(2 * floodLimit)
+	fx.flood("more", data)
+	fx.assertPercent("values", 47, 49, command.EvictableValues)
+	fx.assertPercent("labeled sessions beside a full cache", 35, 37, command.LabeledSessions)
+	fx.assertPercent("probationary sessions", 5, 7, command.ProbationarySessions)
+}
+
+// In Redis, a regenerated ID leaves nothing behind.
+func TestEviction_TombstonesDisplaceNothing(t *testing.T) {
+	fx := newFloodFixture(t, Limits{Total: floodLimit})
+	fx.fillCache(floodLimit * 3 / 4)
+	fx.mustVisit("login form", "token")
+	for i := range 10_000 {
+		botRequests(fx)["regenerating"](i)
+	}
+	if s := fx.memoryStats(); s.Evicted+s.EvictedSessions != 0 || !fx.hasSession("login form") {
+		t.Errorf("stats = %+v, want only tombstones evicted", s)
+	}
+}
+
+func TestEviction_OfATombstoneStillFencesLateWrites(t *testing.T) {
+	for _, token := range []string{"token", ""} {
+		for _, isRecreated := range []bool{false, true} {
+			fx := newFloodFixture(t, Limits{Total: floodLimit})
+			fx.mustVisit("id", "user")
+			stale := fx.open("id", token, 1).Response
+			fx.mustVisit("id", "user")
+			fx.apply(&command.SessionDestroy{Header: forKey("id")})
+			fx.fillCache(2 * floodLimit)
+			if fx.entry("id") != nil {
+				t.Fatal("the tombstone was not evicted")
+			}
+			if isRecreated {
+				fx.write("id", "", 0, "anonymous")
+			}
+			guard := command.Guard{Token: []byte(token), FencingToken: stale.FencingToken, Revision: stale.Revision}
+			if r := fx.commit("id", &command.SessionCommit{Guard: guard, Value: []byte("user")}); r.Status != command.Refused {
+				t.Errorf("token %q, recreated %v: late write = %+v, want it refused", token, isRecreated, r.Result)
+			}
+		}
+	}
+}
+
+func TestEviction_FullCacheKeepsTheTombstonesOfImportsAndCopies(t *testing.T) {
+	fx := newFloodFixture(t, Limits{Total: floodLimit})
+	importSession := func() command.Result {
+		return fx.apply(&command.SessionImport{Header: forKey("imported"), Value: []byte("user"), TTLMillis: 3_600_000})
+	}
+	importSession()
+	fx.mustVisit("imported", "user")
+	fx.apply(&command.SessionDestroy{Header: forKey("imported")})
+
+	fx.mustVisit("awaited", "user")
+	fx.open("awaited", "holder", 30_000)
+	waiter := &command.SessionOpen{Header: forKey("awaited"), Claim: command.Claim{Token: []byte("waiter")}, Wait: millis(30_000)}
+	fx.apply(waiter)
+	waiter.Generation = waiter.Response.Generation
+	fx.apply(&command.SessionDestroy{Header: forKey("awaited"), Token: []byte("holder")})
+
+	fx.fillCache(2 * floodLimit)
+	if importSession().Applied {
+		t.Error("an import revived a destroyed session")
+	}
+	if fx.apply(waiter); !waiter.Response.Moved {
+		t.Error("the waiter lost its copy")
+	}
+}
+
+func TestEviction_FollowsThePolicyForPlainValues(t *testing.T) {
+	for policy, want := range map[Eviction][2]string{
+		NoEviction: {"lock", "7"}, VolatileLRU: {missing, "7"}, AllKeysLRU: {missing, missing},
+	} {
+		fx := newFloodFixture(t, Limits{Total: floodLimit, Eviction: policy})
+		fx.set("lock", "lock", 3_600_000)
+		fx.apply(&command.Set{Header: forKey("counter"), Value: []byte("6"), Evictable: true})
+		fx.apply(&command.Incr{Header: forKey("counter"), Delta: 1}) // makes it a plain value
+		fx.now += 10_000
+		fx.fillCache(10 * floodLimit)
+		if got := [2]string{fx.get("lock"), fx.get("counter")}; got != want {
+			t.Errorf("policy %d: lock and counter = %q, want %q", policy, got, want)
+		}
+	}
+}
+
+func TestEviction_UnevictableValuesCannotBorrow(t *testing.T) {
+	fx := newFloodFixture(t, Limits{Total: floodLimit})
+	fx.fillCache(floodLimit)
+	stored := fx.fillUnevictable()
+	fx.assertPercent("unevictable values", 47, 49, command.UnevictableValues)
+	fx.cache("marked", 2000)
+	assertRejected(t, "unmarking a value", fx.apply(&command.Set{Header: forKey("marked"), Value: randomBytes(2000)}), command.Full)
+
+	fx.flood("bot", "token")
+	fx.set("state0", "smaller", 0)
+	if r := fx.acquire("job", "token", 1000, false); !r.Applied {
+		t.Errorf("lock = %+v, want it granted", r.Result)
+	}
+	if s := fx.memoryStats(); s.Values < stored {
+		t.Errorf("%d of %d unevictable values remain", s.Values, stored)
+	}
+}
+
+func TestEviction_LocksCannotStarveSessions(t *testing.T) {
+	fx := newFloodFixture(t, Limits{Total: floodLimit})
+	fx.flood("bot", "token")
+	for i := 0; fx.acquire(fmt.Sprint("lock", i), "token", 3_600_000, false).Applied; i++ {
+	}
+	fx.assertPercent("locks", 50, 52, command.NamedLocks)
+	fx.flood("more", "token")
+	fx.assertPercent("sessions", 47, 49, command.ProbationarySessions)
 }
 
 func TestEviction_SparesLockedSessions(t *testing.T) {
@@ -190,8 +383,21 @@ func TestEviction_SparesLockedSessions(t *testing.T) {
 		Header: forKey("slow"), Claim: command.Claim{Token: []byte("t"), Lease: millis(3_600_000)}, SameRequest: true,
 	})
 	fx.flood("bot", "token")
+	fx.store.Evict(Excess{Bytes: floodLimit}, fx.now, nil)
+	for i := 0; fx.open(fmt.Sprint("held", i), "t", 7_200_000).Status == command.OK; i++ {
+	}
 	if !fx.hasSession("slow") {
 		t.Error("a locked session was evicted")
+	}
+}
+
+func TestEviction_SparesEverythingForASessionThatCannotFit(t *testing.T) {
+	fx := newFloodFixture(t, Limits{Total: floodLimit})
+	fx.mustVisit("visitor", "cart")
+	fx.mustVisit("bot", strings.Repeat("x", floodLimit*9/10))
+	assertRejected(t, "growth beyond the limit", fx.visit("bot", strings.Repeat("x", floodLimit)), command.Full)
+	if !fx.hasSession("visitor") {
+		t.Error("a refused write evicted a session")
 	}
 }
 
@@ -206,29 +412,43 @@ func TestEviction_FloodOfOneTenantSparesAnother(t *testing.T) {
 	}
 }
 
-func TestEviction_ReplicaTracksEstablishedSessions(t *testing.T) {
+func TestEviction_ReplicaEvictsInTheSameOrder(t *testing.T) {
 	fx := newFloodFixture(t, Limits{Total: floodLimit})
 	replica := newFloodFixture(t, Limits{Total: floodLimit})
-	fx.store.OnChange(func(record []byte) {
-		if err := replica.store.Restore(record); err != nil {
-			t.Fatal(err)
-		}
-	})
-	fx.mustVisit("user", "cart")
-	if r := fx.apply(&command.SessionOpen{Header: forKey("user")}); r.Changed {
-		t.Error("a read that establishes a session counts as a write")
+	fx.store.OnChange(func(record []byte) { restore(t, replica.store, record) })
+	fx.visitAs("alice", "user", "cart")
+	fx.mustVisit("shopper", "cart")
+	if r := fx.apply(&command.SessionOpen{Header: forKey("shopper")}); r.Changed {
+		t.Error("a read that promotes a session counts as a write")
 	}
+	fx.set("state", "kept", 0)
 	fx.flood("bot", "token")
+	fx.mustVisit("newest", "token")
+
 	replica.now = fx.now
-	if got, want := replica.memoryStats().Sessions, fx.memoryStats().Sessions; got != want {
-		t.Errorf("the replica has %d sessions, want %d", got, want)
-	}
-	for excess := range replica.store.Excess() {
-		for shard := range command.Shards {
-			replica.store.Evict(Excess{Tenant: excess.Tenant, Class: excess.Class, Bytes: floodLimit}, shard, replica.now)
+	replica.flood("other", "token")
+	replica.fillCache(2 * floodLimit)
+	for id, want := range map[string]bool{"user": true, "shopper": true, "newest": false} {
+		if got := replica.hasSession(id); got != want {
+			t.Errorf("session %s exists = %v, want %v", id, got, want)
 		}
 	}
-	if got := replica.memoryStats().Sessions; got != 1 || !replica.hasSession("user") {
-		t.Errorf("%d sessions survive background eviction, want only the established one", got)
+	if got := replica.get("state"); got != "kept" {
+		t.Errorf("the plain value = %q, want it kept", got)
 	}
+}
+
+func TestEvict_RepeatedRequestsDoNotAddUp(t *testing.T) {
+	fx := newFloodFixture(t, Limits{Total: floodLimit})
+	fx.fillCache(floodLimit)
+	fx.flood("bot", "token")
+	requests := slices.Collect(fx.store.Excess())
+	for range 100 {
+		fx.store.Evict(requests[0], fx.now, nil)
+	}
+	if remaining := slices.Collect(fx.store.Excess()); len(remaining) != 0 {
+		t.Errorf("excess = %+v, want none", remaining)
+	}
+	fx.assertPercent("values", 46, 47, command.EvictableValues)
+	fx.assertPercent("sessions", 46, 47, command.ProbationarySessions)
 }

@@ -205,7 +205,7 @@ func TestGuarantee_UnlockedWriteCannotResurrectSession(t *testing.T) {
 	}
 }
 
-func TestGuarantee_SessionsAndLocksAreNeverEvicted(t *testing.T) {
+func TestGuarantee_LocksAndLockedSessionsAreNeverEvicted(t *testing.T) {
 	s := New(Limits{Total: 400_000})
 	fx := &fixture{t: t, store: s, now: startTime, keyspace: command.Keyspace{Tenant: "default"}}
 	for i := range 100 {
@@ -220,7 +220,7 @@ func TestGuarantee_SessionsAndLocksAreNeverEvicted(t *testing.T) {
 	}
 	for i := range 5000 { // several times the memory limit
 		fx.now++
-		r := fx.apply(&command.Set{Header: forKey(fmt.Appendf(nil, "k%d", i)), Value: make([]byte, 500)})
+		r := fx.apply(&command.Set{Header: forKey(fmt.Appendf(nil, "k%d", i)), Value: make([]byte, 500), Evictable: true})
 		if !r.Applied {
 			t.Fatalf("value %d: %+v", i, r)
 		}

@@ -68,12 +68,12 @@ func maxFieldCost(field, data int) int64 {
 
 // hashSet sets fields from alternating names and values.
 func (sh *shard) hashSet(v *value, c *command.HashSet) command.Result {
-	need := int64(0)
+	need := demand{class: sh.store.valueClass(false, v.deadlineOr(0))}
 	for i := 0; i < len(c.Pairs); i += 2 {
-		need += maxFieldCost(len(c.Pairs[i]), len(c.Pairs[i+1]))
+		need.bytes += maxFieldCost(len(c.Pairs[i]), len(c.Pairs[i+1]))
 	}
 	if v == nil {
-		need += valueCost(len(c.Key)) + hashCost(0)
+		need.bytes += valueCost(len(c.Key)) + hashCost(0)
 	}
 	if !sh.fits(need) {
 		return sh.outOfMemory(need)

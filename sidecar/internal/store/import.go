@@ -36,7 +36,7 @@ func (sh *shard) importSession(sess *session, c *command.SessionImport) command.
 	case bytes.Equal(sess.data, c.Value):
 		c.Response.Outcome = command.ImportUnchanged
 	}
-	commit := command.SessionCommit{Header: c.Header, Value: c.Value, TTLMillis: c.TTLMillis, Establish: true}
+	commit := command.SessionCommit{Header: c.Header, Value: c.Value, TTLMillis: c.TTLMillis, Protect: true}
 	r := sh.writeSession(sess, &commit)
 	if !r.Applied {
 		return r

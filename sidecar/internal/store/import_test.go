@@ -31,8 +31,8 @@ func TestImport_NeverUndoesRequests(t *testing.T) {
 				return commandtest.Run(fx.apply, &c).Response.Outcome
 			}
 			run(command.SessionImport{Value: []byte("first"), TTLMillis: sourceTTL})
-			if !fx.entry("id").established {
-				t.Error("the imported session is not established")
+			if !fx.entry("id").protected {
+				t.Error("the imported session is not protected")
 			}
 			tc.use(fx)
 			fx.now += 2 * retentionMillis // outlasts an ordinary tombstone

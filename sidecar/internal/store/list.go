@@ -29,7 +29,7 @@ func (sess *session) info() command.LockInfo {
 		Keyspace: sess.keyspace.name,
 		Name:     string(command.HandleOf(sess.key)),
 		Session:  true,
-		Owner:    sess.owner,
+		Owner:    sess.ownerName(),
 		Holders:  []command.Holder{sess.holder.redactedInfo()},
 	}
 }
@@ -172,29 +172,24 @@ func (s *Store) stats(c *command.GetStats) command.Result {
 		}
 	}
 	st := &c.Response
-	st.Bytes = u.bytes.Load()
-	st.ValueBytes = u.classBytes[Values].Load()
-	st.ProvisionalBytes = u.classBytes[ProvisionalSessions].Load()
-	st.NearCacheBytes = u.reserved.Load()
 	st.Limit = limit
 	st.PerTenant = c.Keyspace.Tenant != "" && limit == u.limit
-	st.Evicted = u.evicted[Values].Load()
-	st.EvictedSessions = u.evicted[ProvisionalSessions].Load()
-	if c.ShardFilter != nil { // usage is not counted per shard
-		st.Bytes = 0
-		st.ValueBytes = 0
-		st.ProvisionalBytes = 0
-		st.NearCacheBytes = 0
+	st.Evicted = u.evicted[command.EvictableValues].Load()
+	st.EvictedLabeled = u.evicted[command.LabeledSessions].Load()
+	st.EvictedSessions = st.EvictedLabeled +
+		u.evicted[command.ProbationarySessions].Load() + u.evicted[command.ProtectedSessions].Load()
+	if c.ShardFilter == nil { // near caches belong to no shard
+		st.NearCacheBytes = u.reserved.Load()
+		st.Bytes = st.NearCacheBytes
 	}
 	s.forEachShard(c, func(w *walker) bool {
 		st.Values += w.valueCount
 		st.Sessions += w.sessionCount
 		st.Locks += w.lockCount
-		if c.ShardFilter != nil {
-			st.Bytes += w.bytes
-			st.ValueBytes += w.classBytes[Values]
-			st.ProvisionalBytes += w.classBytes[ProvisionalSessions]
-		}
+		st.Bytes += w.bytes
+		st.ValueBytes += w.classBytes[command.EvictableValues] + w.classBytes[command.UnevictableValues]
+		st.UnevictableBytes += w.classBytes[command.UnevictableValues] + w.classBytes[command.NamedLocks]
+		st.LabeledBytes += w.classBytes[command.LabeledSessions]
 		for sess := range w.lockedSessions {
 			if sess.holder.active(c.Now) {
 				st.Locks++

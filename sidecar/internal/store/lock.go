@@ -221,9 +221,9 @@ func (sh *shard) acquireLock(l *lock, c *command.LockAcquire) command.Result {
 		h := newHolder(&c.Claim, c.Now)
 		h.owner = string(c.Owner)
 		h.extraSlots = weight - 1
-		need := holderSize + h.cost(len(c.Key))
+		need := demand{class: command.NamedLocks, bytes: holderSize + h.cost(len(c.Key))}
 		if l == nil {
-			need += lockOverhead + allocSize(len(c.Key))
+			need.bytes += lockOverhead + allocSize(len(c.Key))
 		}
 		if !sh.fits(need) {
 			return sh.outOfMemory(need)

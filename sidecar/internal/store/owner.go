@@ -13,14 +13,14 @@ func (sess *session) isInUse(now int64) bool {
 
 // excludes reports whether another user is using the ID. sess may be nil.
 func (sess *session) excludes(c *command.Header) bool {
-	return sess != nil && !c.Caller.MayAccess(sess.owner) && sess.isInUse(c.Now)
+	return sess != nil && !c.Caller.MayAccess(sess.ownerName()) && sess.isInUse(c.Now)
 }
 
 // claimSession returns the entry that the caller is about to lock or write, creating it if sess is
 // nil. Like the name of a deleted file, an ID that is no longer in use can pass to another user.
 // The entry keeps its fencing history, so the previous owner's stale writes are still rejected.
 func (sh *shard) claimSession(sess *session, c *command.Header) *session {
-	if sess != nil && c.Caller.MayAccess(sess.owner) {
+	if sess != nil && c.Caller.MayAccess(sess.ownerName()) {
 		return sess
 	}
 	sess = sh.ensureSession(sess, c)
@@ -29,4 +29,11 @@ func (sh *shard) claimSession(sess *session, c *command.Header) *session {
 }
 
 // setOwner interns the name, so that sessions share its bytes.
-func (sess *session) setOwner(name string) { sess.owner = unique.Make(name).Value() }
+func (sess *session) setOwner(name string) { sess.owner = unique.Make(name) }
+
+func (sess *session) ownerName() string {
+	if sess.owner == (unique.Handle[string]{}) {
+		return ""
+	}
+	return sess.owner.Value()
+}

@@ -63,8 +63,8 @@ func TestOwner_IsNotChangedByRoot(t *testing.T) {
 	for _, c := range []command.Command{
 		writeCommand("changed"), lockCommand("t"), &command.SessionDestroy{Token: []byte("t")}, lockCommand("t"),
 	} {
-		if r := fx.applyAs(rootUser, c); r.Status != command.OK || fx.entry("id").owner != "shop" {
-			t.Errorf("%v: %+v, owner %q", c.Op(), r, fx.entry("id").owner)
+		if r := fx.applyAs(rootUser, c); r.Status != command.OK || fx.entry("id").ownerName() != "shop" {
+			t.Errorf("%v: %+v, owner %q", c.Op(), r, fx.entry("id").ownerName())
 		}
 	}
 }
@@ -76,7 +76,7 @@ func TestOwner_ReusedIDKeepsItsFence(t *testing.T) {
 	fx.applyAs(shopUser, &command.SessionDestroy{})
 	destroyRevision := fx.entry("id").destroyRevision
 	fx.applyAs(blogUser, &command.SessionDestroy{})
-	if sess := fx.entry("id"); sess.destroyRevision != destroyRevision || sess.owner != "shop" {
+	if sess := fx.entry("id"); sess.destroyRevision != destroyRevision || sess.ownerName() != "shop" {
 		t.Errorf("another user changed the tombstone: %+v", sess)
 	}
 	open := lockCommand("t")

@@ -47,9 +47,10 @@ type record struct {
 	session *session
 	holders []lockHolder
 	shared  bool  // whether the lock is shared
-	now     int64 // time of the grant or release
+	now     int64 // time of the grant or release, or of the change to a session
 
 	expiresAt       int64    // of a value, or of the suspension of grants in a shard state
+	isCacheEntry    bool     // see command.Set.Evictable
 	uncompressedLen int      // 0 if data is not compressed
 	data            []byte   // string contents, appended bytes, or the released token
 	baseRevision    uint64   // an append applies only to a string with this revision

@@ -25,6 +25,7 @@ func (r *record) append(b []byte) []byte {
 	}
 	switch r.kind {
 	case recSessionMeta, recSessionData:
+		m.Time = r.now
 		encodeSessionMetadata(&m, r.session)
 		if r.kind == recSessionData && r.session.data != nil {
 			encodeSessionData(&m, r.session)
@@ -38,6 +39,7 @@ func (r *record) append(b []byte) []byte {
 		m.ReleasedToken = r.data
 	case recValue:
 		m.ExpiresAt = r.expiresAt
+		m.CacheEntry = r.isCacheEntry
 		m.UncompressedLength = uint64(r.uncompressedLen)
 		m.Data = r.data
 	case recValueMeta:
@@ -74,9 +76,9 @@ func encodeSessionMetadata(m *pb.Body, s *session) {
 	m.LastFencingToken = s.fencingToken
 	m.DestroyRevision = s.destroyRevision
 	m.TombstoneUntil = s.tombstoneUntil
-	m.Established = s.established
+	m.Protected = s.protected
 	m.Imported = s.imported
-	m.Owner = bytesOf(s.owner)
+	m.Owner = bytesOf(s.ownerName())
 	if s.holder != nil {
 		encodeHolder(m, s.holder)
 	}
@@ -85,6 +87,7 @@ func encodeSessionMetadata(m *pb.Body, s *session) {
 func encodeSessionData(m *pb.Body, s *session) {
 	m.Data = s.data
 	m.DataRevision = s.dataRevision
+	m.FirstRevision = s.firstRevision
 	m.Mergeable = s.mergeable
 	m.Label = bytesOf(s.labelText())
 }
@@ -141,6 +144,7 @@ func (r *record) decode(b []byte) (err error) {
 	r.now = m.Time
 	r.shared = m.Shared
 	r.data = m.Data
+	r.isCacheEntry = m.CacheEntry
 	r.uncompressedLen = int(m.UncompressedLength)
 	r.baseRevision = m.BaseRevision
 	r.baseLength = int(m.BaseLength)
@@ -172,7 +176,7 @@ func validateBody(kind recordKind, m *pb.Body) error {
 		return errors.New("lock holder has no token")
 	case m.Shard >= command.Shards:
 		return fmt.Errorf("shard %d is out of range", m.Shard)
-	case max(m.UncompressedLength, m.BaseLength) >= math.MaxInt:
+	case m.UncompressedLength > math.MaxUint32, m.BaseLength >= math.MaxInt:
 		return errors.New("length is out of range")
 	case kind == recShardState && len(m.RemovalRevisions) < removalSlots:
 		return errors.New("truncated removal revisions")
@@ -191,13 +195,16 @@ func decodeSession(m *pb.Body) *session {
 		fencingToken:    m.LastFencingToken,
 		destroyRevision: m.DestroyRevision,
 		tombstoneUntil:  m.TombstoneUntil,
-		established:     m.Established,
+		protected:       m.Protected,
+		firstRevision:   m.FirstRevision,
 		imported:        m.Imported,
-		owner:           string(m.Owner),
 		data:            m.Data,
 		dataRevision:    m.DataRevision,
 		mergeable:       m.Mergeable,
 	}
+	s.setOwner(string(m.Owner))
+	// A snapshot must be the same on all replicas, so it has only the times that revisions imply.
+	s.lastUse = max(m.Time, int64(max(s.fencingToken, s.dataRevision, s.destroyRevision)>>logicalBits))
 	if len(m.Label) > 0 {
 		s.label = &label{text: string(m.Label)}
 	}

@@ -6,6 +6,7 @@ import (
 	"math"
 	"slices"
 	"testing"
+	"unique"
 
 	"google.golang.org/protobuf/encoding/protowire"
 
@@ -26,7 +27,7 @@ func sampleRecords() map[string]*record {
 	s := &session{
 		expiresAt: 6, fencingToken: 7, destroyRevision: 8, tombstoneUntil: 9, holder: &holder,
 		data: []byte("data"), dataRevision: 10, mergeable: true, label: &label{text: "user:1"},
-		owner: "www-data", established: true, imported: true,
+		owner: unique.Make("www-data"), protected: true, firstRevision: 78, imported: true,
 	}
 	state := &shard{revision: 13, maxPurgedToken: 14}
 	state.removalRevisions[1] = 300

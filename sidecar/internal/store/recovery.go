@@ -9,8 +9,8 @@ import (
 )
 
 // Recovery replays the complete history of a standalone store within the store's total limit. When
-// the limit is exceeded, it drops the entries that have expired, and then evicts. Established
-// sessions and locks are restored even if they do not fit.
+// the limit is exceeded, it drops the entries that have expired, and then evicts. Entries that
+// cannot be evicted are restored even if they do not fit.
 //
 // A replica must not use it: records that the replica has yet to receive may extend any entry.
 // See docs/decisions/memory.md.
@@ -94,14 +94,14 @@ func (r *Recovery) dropExpired(sh *shard) {
 	now := r.index.now
 	for len(sh.deadlines) > 0 && sh.deadlines[0].expiry().expired(now) {
 		sess, isSession := sh.deadlines[0].(*session)
-		if isSession && r.index.lookup(recSessionMeta, sess.keyspace.name, sess.key) != notExtended {
+		if isSession && r.index.isExtended(recSessionMeta, sess.keyspace.name, sess.key) {
 			sh.deadlines.schedule(sess, now+1)
 		} else {
 			sh.deadlines[0].expire(sh, now) // a lock's renewal is a complete record
 		}
 	}
 	for v := sh.nextToExpire(); v != nil && v.expired(now); v = sh.nextToExpire() {
-		if r.index.lookup(recValueMeta, v.bucket.name, v.key) != notExtended {
+		if r.index.isExtended(recValueMeta, v.bucket.name, v.key) {
 			sh.setExpiry(v, now+1)
 		} else {
 			v.expire(sh, now)
@@ -112,43 +112,33 @@ func (r *Recovery) dropExpired(sh *shard) {
 // evict follows the order of regular eviction until the store fits or has no candidates. Later
 // records that change only a part of an evicted entry restore no data.
 func (r *Recovery) evict() {
-	total := &r.store.total
-	for progress := true; progress; {
-		progress = false
-		r.forEachShard(func(sh *shard) {
-			if !total.fits(0) && total.provisionalSurplus() > 0 && len(sh.provisional) > 0 {
-				r.evictOrProtectSession(sh)
-				progress = true
+	r.forEachShard(r.anticipateUses)
+	e := &evictor{store: r.store, header: &command.Header{Now: r.index.now}}
+	e.evictUntilFits(r.store.totalScope(), noDemand)
+	r.evicted += e.evicted
+}
+
+// anticipateUses gives the shard's sessions the place in the eviction order that they have at the
+// end of the history. The record that the index describes replaces the fields that are set here.
+func (r *Recovery) anticipateUses(sh *shard) {
+	for _, ks := range sh.keyspaces {
+		for _, sess := range ks.sessions {
+			if final, ok := r.index.lookup(recSessionMeta, ks.name, sess.key); ok {
+				sess.lastUse = final.lastUse
+				sess.protected = final.protected
+				sh.setHolder(sess, final.holder)
+				sh.chargeSession(sess, sess.estimateCost())
 			}
-		})
-	}
-	values := &evictor{store: r.store, header: &command.Header{Now: r.index.now}}
-	for !total.fits(0) && values.evictFrom(scope{total, r.store.tenants.Load().all}, Values) {
-		r.evicted++
+		}
 	}
 }
 
-// evictOrProtectSession takes the shard's first session out of the provisional ones. If a later
-// record protects it, that record also replaces the flag that is set here.
-func (r *Recovery) evictOrProtectSession(sh *shard) {
-	sess := sh.provisional[0]
-	if r.index.lookup(recSessionMeta, sess.keyspace.name, sess.key) == extendedAndProtected {
-		sess.established = true
-		sh.chargeSession(sess, int64(sess.cost))
-		return
-	}
-	sh.evictProvisionalSession()
-	r.evicted++
+// extension is the state in which the history leaves a session. It is empty for a value.
+type extension struct {
+	lastUse   int64
+	protected bool
+	holder    *lockHolder
 }
-
-// extension is what the rest of the history does to an entry.
-type extension uint8
-
-const (
-	notExtended extension = iota
-	extended
-	extendedAndProtected // a session that ends up established or locked
-)
 
 // extensionIndex holds the entries whose last record with an expiry keeps them alive at now, but
 // does not contain their data. No other entry needs what an earlier, expired record restored. Its
@@ -180,8 +170,14 @@ func (x *extensionIndex) hash(kind recordKind, keyspace command.Keyspace, key st
 	return entryHash{maphash.Comparable(x.seeds[0], entry), maphash.Comparable(x.seeds[1], entry)}
 }
 
-func (x *extensionIndex) lookup(kind recordKind, keyspace command.Keyspace, key string) extension {
-	return x.shards[command.ShardOfKey(bytesOf(key))][x.hash(kind, keyspace, key)]
+func (x *extensionIndex) lookup(kind recordKind, keyspace command.Keyspace, key string) (extension, bool) {
+	e, ok := x.shards[command.ShardOfKey(bytesOf(key))][x.hash(kind, keyspace, key)]
+	return e, ok
+}
+
+func (x *extensionIndex) isExtended(kind recordKind, keyspace command.Keyspace, key string) bool {
+	_, ok := x.lookup(kind, keyspace, key)
+	return ok
 }
 
 // add indexes the next record. Records of different shards may be added concurrently.
@@ -200,37 +196,35 @@ func (x *extensionIndex) add(b []byte) error {
 	case recSessionMeta:
 		x.set(recSessionMeta, &r, x.sessionExtension(r.session))
 	case recSessionData, recSessionDelete:
-		x.set(recSessionMeta, &r, notExtended)
+		x.set(recSessionMeta, &r, nil)
 	case recValueMeta:
 		x.set(recValueMeta, &r, x.valueExtension(r.expiresAt))
 	case recValue, recHash, recValueDelete:
-		x.set(recValueMeta, &r, notExtended)
+		x.set(recValueMeta, &r, nil)
 	}
 	return nil
 }
 
-func (x *extensionIndex) sessionExtension(metadata *session) extension {
-	switch {
-	case metadata.expiresAt <= x.now && !metadata.holder.active(x.now):
-		return notExtended
-	case metadata.isProvisional():
-		return extended
+func (x *extensionIndex) sessionExtension(metadata *session) *extension {
+	if metadata.expiresAt <= x.now && !metadata.holder.active(x.now) {
+		return nil
 	}
-	return extendedAndProtected
+	return &extension{lastUse: metadata.lastUse, protected: metadata.protected, holder: metadata.holder}
 }
 
-func (x *extensionIndex) valueExtension(expiresAt int64) extension {
+func (x *extensionIndex) valueExtension(expiresAt int64) *extension {
 	if expiresAt != 0 && expiresAt <= x.now {
-		return notExtended
+		return nil
 	}
-	return extended
+	return &extension{}
 }
 
-func (x *extensionIndex) set(kind recordKind, r *record, e extension) {
+// set records the extension of r's entry. nil means that it has none.
+func (x *extensionIndex) set(kind recordKind, r *record, e *extension) {
 	entries, hash := x.shards[command.ShardOfKey(r.key)], x.hash(kind, r.keyspace, string(r.key))
-	if e == notExtended {
+	if e == nil {
 		delete(entries, hash)
 	} else {
-		entries[hash] = e
+		entries[hash] = *e
 	}
 }

@@ -11,10 +11,9 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 )
 
-// recoverWithin replays history into a new store, and returns it with its peak size.
-func recoverWithin(t *testing.T, limits Limits, now int64, history [][]byte) (s *Store, peak int64) {
+// recoverInto replays history into an empty store, and returns its peak size.
+func recoverInto(t *testing.T, s *Store, now int64, history [][]byte) (peak int64) {
 	t.Helper()
-	s = New(limits)
 	recovery := NewRecovery(s, func() int64 { return now }, func(visit func([]byte) error) (err error) {
 		for _, record := range history {
 			err = errors.Join(err, visit(record))
@@ -30,21 +29,15 @@ func recoverWithin(t *testing.T, limits Limits, now int64, history [][]byte) (s 
 	if _, err := recovery.Finish(); err != nil {
 		t.Fatal(err)
 	}
-	return s, peak
+	return peak
 }
 
-// dumpLive removes provisional sessions and what no command can observe at now, and returns the
-// rest.
+// dumpLive removes what no command can observe at now, and returns the rest.
 func dumpLive(s *Store, now int64) [][]byte {
 	for _, sh := range s.allShards() {
 		for _, ks := range sh.keyspaces {
 			for _, sess := range ks.sessions {
-				sh.dropExpiredData(sess, now)
-				if sess.isProvisional() {
-					sess.drop(sh)
-				} else {
-					sh.saveSession(sess, now)
-				}
+				sh.saveSession(sess, now)
 			}
 		}
 	}
@@ -60,16 +53,14 @@ func TestRecovery_DropsOnlyWhatStaysExpired(t *testing.T) {
 		log := captureRecords(original)
 		for range 2000 {
 			now += int64(rnd.IntN(3))
-			c := randomWorkloadCommand(rnd, now)
-			if commit, ok := c.(*command.SessionCommit); ok {
-				commit.Establish = true // exempts it from eviction
-			}
-			original.Apply(c)
+			original.Apply(randomWorkloadCommand(rnd, now))
 		}
 		for _, downtime := range []int64{0, 600, retentionMillis + 600} {
 			unlimited := newStore()
 			restore(t, unlimited, *log...)
-			limited, _ := recoverWithin(t, Limits{Total: 1, Eviction: EvictNone}, now+downtime, *log)
+			limited := New(Limits{Total: 1})
+			limited.canEvict = func(int) bool { return false }
+			recoverInto(t, limited, now+downtime, *log)
 			got, want := dumpLive(limited, now+downtime), dumpLive(unlimited, now+downtime)
 			if !slices.EqualFunc(got, want, bytes.Equal) {
 				t.Fatalf("seed %d, %d ms later: recovered\n%q\nwant\n%q", seed, downtime, got, want)
@@ -95,9 +86,8 @@ func TestRecovery_KeepsEntriesThatAreExtendedAfterAFlood(t *testing.T) {
 	fx.apply(&command.Expire{Header: forKey("extended"), Expiry: command.Expiry{TTLMillis: 2 * day}})
 
 	fx.now += day
-	var peak int64
-	fx.store, peak = recoverWithin(t, Limits{Total: limit}, fx.now, *log)
-	if peak > limit+1<<10 {
+	fx.store = New(Limits{Total: limit})
+	if peak := recoverInto(t, fx.store, fx.now, *log); peak > limit+1<<10 {
 		t.Errorf("replay used %d bytes, want at most %d and one entry", peak, limit)
 	}
 	fx.assertInvariants()
@@ -107,28 +97,35 @@ func TestRecovery_KeepsEntriesThatAreExtendedAfterAFlood(t *testing.T) {
 	}
 }
 
-func TestRecovery_EvictsAllButEstablishedSessions(t *testing.T) {
-	const sessions = 500
+func TestRecovery_EvictsByTheStateAtTheEndOfTheHistory(t *testing.T) {
+	const users = 200
 	fx := newFixture(t)
 	log := captureRecords(fx.store)
-	for i := range sessions {
-		fx.write(fmt.Sprint(i), "", 0, "cart")
-		fx.write(fmt.Sprint("bot", i), "", 0, "token")
-		fx.set(fmt.Sprint(i), "html", 0)
+	for i := range users {
+		fx.mustVisit(fmt.Sprint("user", i), "cart")
 	}
-	for i := range sessions {
-		fx.open(fmt.Sprint(i), "", 0) // a second request
+	fx.mustVisit("locked", "upload")
+	fx.set("state", "kept", 0)
+	fx.flood("bot", "token")
+	fx.fillCache(2 * floodLimit)
+	for i := range users {
+		fx.open(fmt.Sprint("user", i), "", 0) // a second request
 	}
-	fx.store, _ = recoverWithin(t, Limits{Total: 1}, fx.now, *log)
+	fx.apply(&command.SessionOpen{
+		Header: forKey("locked"), Claim: command.Claim{Token: []byte("t"), Lease: millis(30_000)}, SameRequest: true,
+	})
+
+	fx.store = New(Limits{Total: floodLimit})
+	if peak := recoverInto(t, fx.store, fx.now, *log); peak > floodLimit*120/100 {
+		t.Errorf("replay used %d bytes with a limit of %d", peak, floodLimit)
+	}
 	fx.assertInvariants()
-	for class := range classCount {
-		if n := fx.store.total.classBytes[class].Load(); n > 1<<10 {
-			t.Errorf("%d evictable bytes of class %d remain, want at most the last entries", n, class)
-		}
-	}
-	for i := range sessions {
-		if got := fx.sessionData(fmt.Sprint(i)); got != "cart" {
+	for i := range users {
+		if got := fx.sessionData(fmt.Sprint("user", i)); got != "cart" {
 			t.Fatalf("session %d = %q, want %q", i, got, "cart")
 		}
+	}
+	if session, value := fx.sessionData("locked"), fx.get("state"); session != "upload" || value != "kept" {
+		t.Errorf("locked session = %q, plain value = %q; want both restored", session, value)
 	}
 }

@@ -118,8 +118,9 @@ func (sh *shard) restoreSession(r *record, c *command.Header) {
 	sess.fencingToken = restored.fencingToken
 	sess.destroyRevision = restored.destroyRevision
 	sess.tombstoneUntil = restored.tombstoneUntil
-	sess.setOwner(restored.owner)
-	sess.established = restored.established
+	sess.owner = restored.owner
+	sess.protected = restored.protected
+	sess.lastUse = restored.lastUse
 	sess.imported = restored.imported
 	sh.setHolder(sess, restored.holder)
 	if restored.holder != nil {
@@ -129,6 +130,7 @@ func (sh *shard) restoreSession(r *record, c *command.Header) {
 	if r.kind != recSessionMeta {
 		sh.setData(sess, slices.Clone(restored.data))
 		sess.dataRevision = restored.dataRevision
+		sess.firstRevision = restored.firstRevision
 		sess.mergeable = restored.mergeable
 		if restored.data != nil {
 			sess.setLabel(restored.labelText())
@@ -175,7 +177,8 @@ func (sh *shard) restoreValue(r *record, c *command.Header) {
 			v = sh.insertValue(c)
 		}
 		v.data = slices.Clone(r.data)
-		v.uncompressedLen = r.uncompressedLen
+		v.uncompressedLen = uint32(r.uncompressedLen)
+		v.isCacheEntry = r.isCacheEntry
 		v.tail = nil
 		v.hash = nil
 		if r.kind == recHash {

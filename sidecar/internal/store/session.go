@@ -2,6 +2,7 @@ package store
 
 import (
 	"time"
+	"unique"
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 )
@@ -14,25 +15,28 @@ const retentionMillis = int64(time.Hour / time.Millisecond)
 // allocator's size classes, so another field would cost 16 bytes per session.
 type session struct {
 	deadline
-	keyspace         *keyspace
-	key              string
-	data             []byte      // nil if the session does not exist
-	expiresAt        int64       // expiry of data
-	holder           *lockHolder // current or last holder; nil after release
-	fencingToken     uint64      // of the latest grant; survives release
-	dataRevision     uint64      // revision of the last write
-	destroyRevision  uint64      // revision of the last destroy, or 0
-	tombstoneUntil   int64       // expiry of the tombstone, or 0
-	label            *label      // nil if unlabeled
-	owner            string      // the Unix user that created the session
-	waitersUntil     int64       // when the last waiter times out; not recorded, as waiters poll
-	cost             uint32      // estimated memory, as charged
-	labelIndex       uint32      // index into label.sessions
-	provisionalIndex uint32      // 1-based index into shard.provisional, or 0
-	established      bool        // protected from eviction; never reset
-	imported         bool        // the last write or touch was an import
-	dirty            bool        // data or label changed since they were last recorded
-	mergeable        bool        // see command.SessionCommit.Mergeable
+	keyspace        *keyspace
+	key             string
+	data            []byte                // nil if the session does not exist
+	expiresAt       int64                 // expiry of data
+	holder          *lockHolder           // current or last holder; nil after release
+	fencingToken    uint64                // of the latest grant; survives release
+	dataRevision    uint64                // revision of the last write
+	firstRevision   uint64                // revision of the write that created the data
+	destroyRevision uint64                // revision of the last destroy, or 0
+	tombstoneUntil  int64                 // expiry of the tombstone, or 0
+	label           *label                // nil if unlabeled
+	owner           unique.Handle[string] // the Unix user that created the session
+	waitersUntil    int64                 // when the last waiter times out; not recorded, as waiters poll
+	lastUse         int64                 // reads update it without a record, so replicas may differ
+	cost            uint32                // estimated memory, as charged
+	labelIndex      uint32                // index into label.sessions
+	lruIndex        uint32                // 1-based index into shard.lru[class], or 0
+	class           command.MemoryClass   // as charged
+	protected       bool                  // see command.ProtectedSessions
+	imported        bool                  // the last write or touch was an import
+	dirty           bool                  // data or label changed since they were last recorded
+	mergeable       bool                  // see command.SessionCommit.Mergeable
 }
 
 func (sess *session) drop(sh *shard) {
@@ -122,8 +126,11 @@ func (sh *shard) saveSession(sess *session, now int64) {
 		return
 	}
 	sh.deadlines.schedule(sess, purgeAt)
+	sess.lastUse = now
 	sh.chargeSession(sess, sess.estimateCost())
-	sh.emitRecord(sess.record(sess.dirty))
+	change := sess.record(sess.dirty)
+	change.now = now
+	sh.emitRecord(change)
 	sess.dirty = false
 }
 
@@ -192,17 +199,23 @@ func (sh *shard) openSession(sess *session, c *command.SessionOpen) command.Resu
 		c.Response.Generation = c.Generation
 		return command.Result{Status: command.Busy}
 	}
-	if c.SameRequest || !sess.exists(c.Now) || sess.established {
+	if !sess.exists(c.Now) {
 		return sh.lockAndRead(sess, c)
 	}
-	sess.established = true
+	isPromoted := !sess.protected && !c.SameRequest
+	sess.protected = sess.protected || isPromoted
 	r := sh.lockAndRead(sess, c)
-	if !c.Response.Locked {
+	switch {
+	case c.Response.Locked: // already saved
+	case isPromoted:
 		// Like an expiry, this is recorded without counting as a write. A read must not wait for
 		// the disk or a quorum, and the next request repeats the change if it is lost.
 		changed := sh.changed
 		sh.saveSession(sess, c.Now)
 		sh.changed = changed
+	default:
+		sess.lastUse = c.Now
+		sh.chargeSession(sess, int64(sess.cost))
 	}
 	return r
 }
@@ -235,8 +248,11 @@ func (sh *shard) lockAndRead(sess *session, c *command.SessionOpen) command.Resu
 	// Open is idempotent: the response may have been lost, so a retry gets the same grant.
 	if retry := isHolder && sess.destroyRevision < sess.holder.fencingToken; !retry {
 		h := newHolder(&c.Claim, c.Now)
-		need := sessionCost(len(c.Key), 0) + sessionHolderOverhead + h.cost(len(c.Key))
-		if sess == nil && !sh.fitsSession(need, c.Successor) {
+		need := demand{
+			class: command.ProbationarySessions,
+			bytes: sessionCost(len(c.Key), 0) + sessionHolderOverhead + h.cost(len(c.Key)),
+		}
+		if sess == nil && !sh.fits(need) {
 			return sh.outOfMemory(need)
 		}
 		sess = sh.claimSession(sess, &c.Header)
@@ -329,7 +345,7 @@ func (sh *shard) renewSession(sess *session, c *command.SessionRenew) command.Re
 // back. A nonexistent session that no other client has locked or awaits gets no tombstone, so forged
 // IDs cannot consume memory.
 func (sh *shard) destroySession(sess *session, c *command.SessionDestroy) command.Result {
-	if !c.Caller.MayAccess(sess.owner) {
+	if !c.Caller.MayAccess(sess.ownerName()) {
 		return command.Result{} // only the tombstone or the lock history is left
 	}
 	r := command.Result{Found: sess.exists(c.Now)}
@@ -343,6 +359,10 @@ func (sh *shard) destroySession(sess *session, c *command.SessionDestroy) comman
 	if leavesCopy {
 		sh.leaveCopy(sess, &c.Header)
 	}
+	// A tombstone is evicted first, because the purge watermark then fences late writes. But only
+	// the tombstone can lead waiters to the copy, and stop an import from reviving the session.
+	wasImported := sess.tombstoneUntil != 0 && sess.destroyRevision == 0
+	sess.protected = leavesCopy || wasImported || !r.Found && sess.protected
 	sess.waitersUntil = 0
 	sh.setData(sess, nil)
 	sess.destroyRevision = sh.nextRevision(c.Now)

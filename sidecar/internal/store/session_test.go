@@ -51,7 +51,7 @@ func (fx *fixture) sessionData(id string) string {
 	return string(r.Response.Value)
 }
 
-func assertRejected(t *testing.T, name string, r command.Result, reasons ...command.Reason) {
+func assertRejected(t testing.TB, name string, r command.Result, reasons ...command.Reason) {
 	t.Helper()
 	if r.Status != command.Refused {
 		t.Errorf("%s: status = %d, want rejection with one of %v", name, r.Status, reasons)

@@ -98,8 +98,9 @@ func TestShrink_PausedListingSkipsRemovedSessions(t *testing.T) {
 func TestSetFragmentation_TakesRoomOnlyFromValues(t *testing.T) {
 	const limit = 64 << 10
 	fx := newFixture(t)
-	fx.store = New(Limits{Total: limit})
-	for fragmentation, want := range map[int64]int64{0: limit, limit / 4: limit * 3 / 4, 2 * limit: limit / 2} {
+	const capacity = limit - limit/lockReserveDivisor
+	fx.store = New(Limits{Total: limit, Eviction: AllKeysLRU})
+	for fragmentation, want := range map[int64]int64{0: capacity, limit / 4: capacity - limit/4, 2 * limit: capacity / 2} {
 		fx.store.SetFragmentation(fragmentation)
 		for i := range 1000 {
 			fx.set(fmt.Sprint(fragmentation, i), "html", 0)
@@ -109,7 +110,7 @@ func TestSetFragmentation_TakesRoomOnlyFromValues(t *testing.T) {
 		}
 	}
 	fx.store.SetFragmentation(2 * limit)
-	if r := fx.commit("user", &command.SessionCommit{Value: make([]byte, limit*7/8), Establish: true}); !r.Applied {
-		t.Errorf("a session that fits the limit was rejected: %+v", r.Result)
+	if r := fx.commit("user", &command.SessionCommit{Value: make([]byte, capacity/2-1<<10), Protect: true}); !r.Applied {
+		t.Errorf("a session that fits its share was rejected: %+v", r.Result)
 	}
 }

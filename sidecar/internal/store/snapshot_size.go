@@ -10,7 +10,7 @@ const shardStateBytes = 80 + 9*removalSlots
 func (s *Store) EstimateSnapshotSize(withValues bool) int64 {
 	size := s.Size()
 	if !withValues {
-		size = s.total.nonValueBytes()
+		size -= s.total.valueBytes()
 	}
 	return max(0, size) + s.EstimateEmptySnapshotSize()
 }

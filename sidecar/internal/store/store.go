@@ -42,7 +42,7 @@ type shard struct {
 	bucketDeadlines deadlineHeap // buckets, by earliest value expiry
 	keyspaces       map[string]*keyspace
 	deadlines       deadlineHeap // sessions and named locks
-	provisional     provisionalHeap
+	lru             [command.SessionClassCount]lruHeap
 	lockedSessions  map[*session]struct{} // includes expired leases
 
 	// See claimRebuild.
@@ -50,10 +50,10 @@ type shard struct {
 	pausedWalkers                                  int
 
 	valueCount   int
-	sessionCount int               // only sessions that have data
-	lockCount    int               // only named locks
-	bytes        int64             // estimated memory of everything in the shard
-	classBytes   [classCount]int64 // the evictable shares of bytes
+	sessionCount int                             // only sessions that have data
+	lockCount    int                             // only named locks
+	bytes        int64                           // estimated memory of everything in the shard
+	classBytes   [command.MemoryClassCount]int64 // parts of bytes
 
 	revision uint64 // last revision issued
 

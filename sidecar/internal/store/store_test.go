@@ -93,14 +93,17 @@ func (fx *fixture) assertEmpty() {
 	fx.t.Helper()
 	for _, sh := range fx.store.allShards() {
 		n := len(sh.buckets) + len(sh.bucketList) + len(sh.keyspaces) +
-			len(sh.lockedSessions) + len(sh.provisional) + len(sh.deadlines) + len(sh.bucketDeadlines)
+			len(sh.lockedSessions) + len(sh.deadlines) + len(sh.bucketDeadlines)
+		for _, sessions := range sh.lru {
+			n += len(sessions)
+		}
 		if n > 0 {
 			fx.t.Fatalf("shard %d of tenant %s still has %d buckets, %d keyspaces, %d session locks and %d deadlines",
 				sh.number, sh.tenant.name, len(sh.buckets), len(sh.keyspaces), len(sh.lockedSessions),
 				len(sh.deadlines)+len(sh.bucketDeadlines))
 		}
 		if sh.valueCount != 0 || sh.sessionCount != 0 || sh.lockCount != 0 || sh.bytes != 0 ||
-			sh.classBytes != [classCount]int64{} {
+			sh.classBytes != [command.MemoryClassCount]int64{} {
 			fx.t.Fatalf("empty shard %d of tenant %s has non-zero counters %+v",
 				sh.number, sh.tenant.name, []any{sh.valueCount, sh.sessionCount, sh.lockCount, sh.bytes, sh.classBytes})
 		}
@@ -124,7 +127,7 @@ func (fx *fixture) assertInvariants() {
 	for _, sh := range fx.store.allShards() {
 		check(sh.deadlines, fmt.Sprintf("shard %d", sh.number))
 		check(sh.bucketDeadlines, fmt.Sprintf("the buckets of shard %d", sh.number))
-		sh.assertProvisionalIndex(fx.t)
+		sh.assertEvictionIndexes(fx.t)
 		values, locks := 0, 0
 		for name, b := range sh.buckets {
 			check(b.deadlines, fmt.Sprintf("shard %d, bucket %q", sh.number, name))

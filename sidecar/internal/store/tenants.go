@@ -15,9 +15,9 @@ type tenant struct {
 	usage  usage
 	shards [command.Shards]shard
 
-	// firstProvisional holds the lowest evictionRank in each shard, or 0, so that eviction can
-	// select a shard without locking all of them.
-	firstProvisional [command.Shards]atomic.Uint64
+	// oldestUse holds, for each class and shard, the lowest session.usedUntil, or 0. Eviction can
+	// thus select a shard without locking all of them.
+	oldestUse [command.SessionClassCount][command.Shards]atomic.Int64
 }
 
 // tenantSet is immutable. Adding a tenant replaces the set, so lookups need no mutex.

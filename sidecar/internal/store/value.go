@@ -19,10 +19,14 @@ type bucket struct {
 	deadline  // earliest expiry among the values
 	name      command.Keyspace
 	values    map[string]*value
-	valueList []*value     // unordered, for random sampling
+	valueList []*value     // for random sampling; the evictable values come first
 	deadlines deadlineHeap // values with an expiry
-	bytes     int64        // estimated memory of the values
-	listIndex int          // index into shard.bucketList
+
+	evictableCount   int
+	bytes            int64 // estimated memory of the bucket and its values
+	unevictableBytes int64 // the part of bytes that unevictable values use
+
+	listIndex int // index into shard.bucketList
 	peak      peakLength
 }
 
@@ -40,7 +44,7 @@ func (sh *shard) ensureBucket(c *command.Header) *bucket {
 			name: c.Keyspace, values: make(map[string]*value), listIndex: len(sh.bucketList),
 			bytes: bucketCost(c.Keyspace.Bucket),
 		}
-		sh.chargeValues(b.bytes)
+		sh.chargeClass(command.EvictableValues, b.bytes)
 		sh.buckets[c.Keyspace.Bucket] = b
 		sh.bucketList = append(sh.bucketList, b)
 	}
@@ -48,7 +52,9 @@ func (sh *shard) ensureBucket(c *command.Header) *bucket {
 }
 
 func (sh *shard) dropBucket(b *bucket) {
-	sh.chargeValues(-b.bytes)
+	evictable, unevictable := b.charges()
+	sh.chargeClass(command.EvictableValues, -evictable)
+	sh.chargeClass(command.UnevictableValues, -unevictable)
 	sh.bucketDeadlines.schedule(b, 0)
 	delete(sh.buckets, b.name.Bucket)
 	sh.bucketList = swapRemove(sh.bucketList, b.listIndex)
@@ -67,6 +73,15 @@ func (sh *shard) setExpiry(v *value, at int64) {
 	if first := b.deadlines.earliest(); first != b.dueAt {
 		sh.bucketDeadlines.schedule(b, first)
 	}
+	sh.chargeValue(v, v.cost) // the class can depend on the expiry
+}
+
+// nextToExpire returns the value with the earliest deadline, or nil if none has a TTL.
+func (sh *shard) nextToExpire() *value {
+	if len(sh.bucketDeadlines) == 0 {
+		return nil
+	}
+	return sh.bucketDeadlines[0].(*bucket).deadlines[0].(*value)
 }
 
 // value is a string or a hash. String bytes are never modified in place, so readers can use them
@@ -80,15 +95,16 @@ type value struct {
 	hash            *fields // nil for a string
 	revision        uint64  // reported to clients as the version
 	cost            int64   // estimated memory, as charged
-	uncompressedLen int     // 0 if data is not compressed
+	uncompressedLen uint32  // 0 if data is not compressed
 	listIndex       int32   // index into bucket.valueList
 	lastAccess      uint32  // Unix seconds
+	isCacheEntry    bool    // see command.Set.Evictable
 }
 
 // length returns the uncompressed length of a string.
 func (v *value) length() int {
 	if v.uncompressedLen > 0 {
-		return v.uncompressedLen + len(v.tailBytes())
+		return int(v.uncompressedLen) + len(v.tailBytes())
 	}
 	return len(v.data) + len(v.tailBytes())
 }
@@ -121,13 +137,13 @@ func (sh *shard) deleteValue(v *value, now int64) {
 func (sh *shard) unlinkValue(v *value) {
 	b := v.bucket
 	sh.setExpiry(v, 0)
+	sh.chargeValueAs(v, command.UnevictableValues, 0) // like the last value, which takes its place
 	delete(b.values, v.key)
 	b.valueList = swapRemove(b.valueList, int(v.listIndex))
 	if int(v.listIndex) < len(b.valueList) {
 		b.valueList[v.listIndex].listIndex = v.listIndex
 	}
 	sh.valueCount--
-	sh.chargeValue(v, 0)
 	switch {
 	case len(b.values) == 0:
 		sh.dropBucket(b)
@@ -170,15 +186,22 @@ func (sh *shard) lookupValue(c *command.Header) *value {
 	return v
 }
 
-// putString stores a string, taking ownership of data, and returns r. If a memory limit would be
-// exceeded, it changes nothing and returns a rejection instead.
-func (sh *shard) putString(
-	v *value, c *command.Header, data []byte, uncompressedLen int, expiresAt int64, r command.Result,
-) command.Result {
-	cost := valueCost(len(c.Key)) + int64(cap(data))
-	need := cost
-	if v != nil {
-		need -= v.cost
+// stringWrite is the new state of a string.
+type stringWrite struct {
+	data            []byte // passes to the store
+	uncompressedLen int    // 0 if data is not compressed
+	expiresAt       int64
+	isCacheEntry    bool
+}
+
+// putString stores a string and returns r. If a memory limit would be exceeded, it changes nothing
+// and returns a rejection instead.
+func (sh *shard) putString(v *value, c *command.Header, w stringWrite, r command.Result) command.Result {
+	cost := valueCost(len(c.Key)) + int64(cap(w.data))
+	need := demand{class: sh.store.valueClass(w.isCacheEntry, w.expiresAt), bytes: cost}
+	// A value that ceases to be evictable counts in full toward the limit of its new class.
+	if v != nil && (v.class() == need.class || !need.class.IsUnevictable()) {
+		need.bytes -= v.cost
 	}
 	if !sh.fits(need) {
 		return sh.outOfMemory(need)
@@ -186,13 +209,14 @@ func (sh *shard) putString(
 	if v == nil {
 		v = sh.insertValue(c)
 	}
-	v.data = data
-	v.uncompressedLen = uncompressedLen
+	v.data = w.data
+	v.uncompressedLen = uint32(w.uncompressedLen)
+	v.isCacheEntry = w.isCacheEntry
 	v.tail = nil
 	v.hash = nil
 	v.revision = sh.nextRevision(c.Now)
 	sh.chargeValue(v, cost)
-	sh.setExpiry(v, expiresAt)
+	sh.setExpiry(v, w.expiresAt)
 	sh.watches.invalidate(c)
 	sh.saveValue(v, c, recValue)
 	return r
@@ -238,7 +262,7 @@ func readString(c *command.Header, v *value, response *command.ValueResponse) co
 
 // rawResponse returns a string without copying or decompressing it.
 func (v *value) rawResponse() command.ValueResponse {
-	return command.ValueResponse{Value: v.data, UncompressedLen: v.uncompressedLen, Tail: v.tailBytes()}
+	return command.ValueResponse{Value: v.data, UncompressedLen: int(v.uncompressedLen), Tail: v.tailBytes()}
 }
 
 // deadlineOr returns the value's expiry time, or fallback if v is nil.
@@ -307,17 +331,19 @@ func (sh *shard) set(v *value, c *command.Set) command.Result {
 	if r.Status == command.Refused || !v.satisfies(c.If, c.Expected) {
 		return r
 	}
-	data, uncompressedLen := c.Compressed, len(c.Value)
-	if data == nil {
-		data = slices.Clone(c.Value)
-		uncompressedLen = 0
+	w := stringWrite{
+		data: c.Compressed, uncompressedLen: len(c.Value),
+		expiresAt: deadlineOf(c.Expiry, c.Now), isCacheEntry: c.Evictable,
+	}
+	if w.data == nil {
+		w.data = slices.Clone(c.Value)
+		w.uncompressedLen = 0
+	}
+	if c.KeepTTL {
+		w.expiresAt = v.deadlineOr(w.expiresAt)
 	}
 	r.Applied = true
-	expiresAt := deadlineOf(c.Expiry, c.Now)
-	if c.KeepTTL {
-		expiresAt = v.deadlineOr(expiresAt)
-	}
-	return sh.putString(v, &c.Header, data, uncompressedLen, expiresAt, r)
+	return sh.putString(v, &c.Header, w, r)
 }
 
 // saveValue emits a record for a changed value, or deletes the value if its new deadline has
@@ -459,9 +485,10 @@ func (sh *shard) incr(v *value, c *command.Incr) command.Result {
 		n = max(n, *c.Floor)
 	}
 	c.Response.Number = n
-	expiresAt := v.deadlineOr(deadlineOf(c.Expiry, c.Now))
-	digits := strconv.AppendInt(nil, n, 10)
-	return sh.putString(v, &c.Header, digits, 0, expiresAt, command.Result{Found: true})
+	w := stringWrite{
+		data: strconv.AppendInt(nil, n, 10), expiresAt: v.deadlineOr(deadlineOf(c.Expiry, c.Now)), isCacheEntry: c.Evictable,
+	}
+	return sh.putString(v, &c.Header, w, command.Result{Found: true})
 }
 
 func (sh *shard) incrFloat(v *value, c *command.IncrFloat) command.Result {
@@ -483,7 +510,7 @@ func (sh *shard) incrFloat(v *value, c *command.IncrFloat) command.Result {
 	}
 	digits := formatFloat(n)
 	c.Response.Value = digits
-	return sh.putString(v, &c.Header, digits, 0, v.deadlineOr(0), command.Result{Found: true})
+	return sh.putString(v, &c.Header, stringWrite{data: digits, expiresAt: v.deadlineOr(0)}, command.Result{Found: true})
 }
 
 // These parameters match the x86 long double that Redis uses, so that results are identical.
@@ -523,13 +550,14 @@ func (sh *shard) append(v *value, c *command.Append) command.Result {
 	case length > int64(c.MaxLength):
 		return command.RefuseSize(command.TooLong, length)
 	case v == nil:
-		return sh.putString(nil, &c.Header, slices.Clone(c.Value), 0, 0, command.Result{})
+		return sh.putString(nil, &c.Header, stringWrite{data: slices.Clone(c.Value)}, command.Result{})
 	case len(c.Value) == 0:
 		sh.watches.invalidate(&c.Header) // Redis counts this as a write
 		return command.Result{}
 	}
-	if need := v.growth(len(c.Value)); !sh.fits(int64(need)) {
-		return sh.outOfMemory(int64(need))
+	need := demand{class: v.class(), bytes: int64(v.growth(len(c.Value)))}
+	if !sh.fits(need) {
+		return sh.outOfMemory(need)
 	}
 	baseRevision := v.revision
 	v.extend(c.Value)
@@ -609,7 +637,7 @@ const recordChunkSize = 1 << 20
 func (v *value) record(kind recordKind) record {
 	return record{
 		kind: kind, keyspace: v.bucket.name, key: bytesOf(v.key), expiresAt: v.dueAt,
-		revision: v.revision, uncompressedLen: v.uncompressedLen, data: v.data,
+		revision: v.revision, uncompressedLen: int(v.uncompressedLen), data: v.data, isCacheEntry: v.isCacheEntry,
 	}
 }
 
@@ -698,7 +726,8 @@ func (sh *shard) flush(c command.Command, revision uint64) {
 // dropValues drops every value of the tenant in this shard.
 func (sh *shard) dropValues(revision uint64) {
 	if sh.valueCount > 0 {
-		sh.chargeValues(-sh.classBytes[Values])
+		sh.chargeClass(command.EvictableValues, -sh.classBytes[command.EvictableValues])
+		sh.chargeClass(command.UnevictableValues, -sh.classBytes[command.UnevictableValues])
 		sh.markFlushed(sh.valueCount, revision)
 		sh.buckets = nil
 		sh.bucketList = nil

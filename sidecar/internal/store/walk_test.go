@@ -79,10 +79,11 @@ func TestLongCommands_YieldAndHonorCancellation(t *testing.T) {
 		"eviction":         {&command.Set{Header: forKey(names[0])}, 0, 2},
 	} {
 		fx := newFixture(t)
+		fx.store = New(Limits{Eviction: AllKeysLRU})
 		fill(fx)
 		if name == "eviction" {
 			fx.store.total.limit = fx.store.total.bytes.Load()
-			test.c.(*command.Set).Value = randomBytes(int(fx.store.total.classBytes[Values].Load() / 2))
+			test.c.(*command.Set).Value = randomBytes(int(fx.store.total.classBytes[command.EvictableValues].Load() / 2))
 		}
 		fx.now += test.elapsedMillis
 		yields := 0

@@ -24,7 +24,7 @@ func TestWatch_InvalidatedWithoutClientWrite(t *testing.T) {
 	key := []byte("key")
 	for name, modify := range map[string]func(*Store) error{
 		"eviction": func(s *Store) error {
-			s.Evict(Excess{Tenant: "", Bytes: 1}, command.ShardOfKey(key), 1)
+			s.Evict(Excess{Tenant: "", Bytes: 1}, 1, nil)
 			return nil
 		},
 		"record from another leader": func(s *Store) error {
@@ -32,7 +32,7 @@ func TestWatch_InvalidatedWithoutClientWrite(t *testing.T) {
 			return s.Restore(r.append(nil))
 		},
 	} {
-		s := New(Limits{})
+		s := New(Limits{Eviction: AllKeysLRU})
 		s.Apply(&command.Set{Header: command.Header{Now: 1, Key: key}})
 		unmodified := startWatch(s, key)
 		if !unmodified() {

@@ -107,7 +107,6 @@ type SessionOpenRequest struct {
 	Policy      []byte `wire:"policy"`
 	Script      []byte `wire:"script"`
 	SameRequest bool   `wire:"same_request"`
-	Successor   bool   `wire:"successor"`
 }
 
 // SessionCommitRequest writes a session or refreshes its TTL.

@@ -155,13 +155,13 @@ func TestDiskFull_ServesReadsAndRecovers(t *testing.T) {
 
 func TestSmallDisk_BotsAndCacheDoNotFillIt(t *testing.T) {
 	t.Parallel()
-	for name, tc := range map[string]struct{ settings, method, idParam, dataParam string }{
-		"bots":  {unlimitedMemory, "session.commit", "id", "data"},
-		"cache": {"", "kv.set", "key", "value"},
+	for name, tc := range map[string]struct{ method, idParam, dataParam string }{
+		"bots":  {"session.commit", "id", "data"},
+		"cache": {"kv.set", "key", "value"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			d := newDaemon(t, filepath.Join(mountSmallDisk(t), "data"), tc.settings)
+			d := newDaemon(t, filepath.Join(mountSmallDisk(t), "data"), "memory.eviction = 'allkeys-lru'\n")
 			d.Start()
 			d.MustCall("session.import", "id", "user", "data", "cart", "ttl_ms", 3_600_000)
 			data := make([]byte, 16<<10)
@@ -173,7 +173,7 @@ func TestSmallDisk_BotsAndCacheDoNotFillIt(t *testing.T) {
 				})
 			}
 			if d.MustCall("session.exists", "id", "user") != true {
-				t.Error("the established session is gone")
+				t.Error("the imported session is gone")
 			}
 		})
 	}
@@ -220,7 +220,7 @@ func TestDiskFull_StartsAlthoughReplayEvicts(t *testing.T) {
 	d.Launch()
 	d.await(d.probe)
 	if d.MustCall("session.exists", "id", "user") != true {
-		t.Error("the established session is gone")
+		t.Error("the imported session is gone")
 	}
 	harness.Must(t, os.Remove(filepath.Join(disk, "filler")))
 	d.AwaitMetric("coatcheck_journal_writable", 1)

@@ -16,32 +16,32 @@ func checkDaemon(t *testing.T, d *harness.Daemon) report {
 	return runDoctor(t, d, pools{})
 }
 
-func TestDoctor_CountsOnlyProtectedMemory(t *testing.T) {
+func TestDoctor_WarnsBeforeLabeledSessionsAreEvicted(t *testing.T) {
 	t.Parallel()
 	d := harness.StartDaemon(t, "[memory]\nlimit = '64MiB'\n[tenants.default]\nmemory_limit = '1MiB'")
 	c := d.Dial("s")
 	data := make([]byte, 16<<10)
 	rand.Read(data)
-	storeSessions := func(name string, count int, method string) {
+	storeSessions := func(name string, count int, label string) {
 		for i := range count {
-			c.MustCall(method, "id", fmt.Sprint(name, i), "data", data, "ttl_ms", 3_600_000)
+			c.MustCall("session.commit", "id", fmt.Sprint(name, i), "data", data, "label", label, "ttl_ms", 3_600_000)
 		}
 	}
 	for i := range 100 {
-		c.MustCall("kv.set", "key", fmt.Sprint(i), "value", data)
+		c.MustCall("kv.set", "key", fmt.Sprint(i), "value", data, "evictable", true)
 	}
-	storeSessions("bot", 100, "session.commit")
+	storeSessions("bot", 100, "")
 	r := checkDaemon(t, d)
 	r.expect("daemon", "memory", "ok", " 0% of tenants.default.memory_limit")
 	r.expect("daemon", "disk", "warning", "no data directory")
 
-	storeSessions("user", 48, "session.import")
+	storeSessions("user", 22, "alice")
 	r = checkDaemon(t, d)
 	r.expect("daemon", "memory", "ok", "of memory.limit")
 	r.expect("daemon", "memory", "warning", "Raise tenants.default.memory_limit to 2MiB")
 
-	storeSessions("late", 9, "session.import")
-	checkDaemon(t, d).expect("daemon", "memory", "failed", "new sessions are rejected")
+	storeSessions("late", 9, "bob")
+	checkDaemon(t, d).expect("daemon", "memory", "failed", "sessions of logged-in users were evicted")
 }
 
 func TestDoctor_FindsSmallDisk(t *testing.T) {

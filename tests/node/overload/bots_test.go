@@ -90,7 +90,7 @@ func (f *botFlood) run(t *testing.T) {
 	const cartItem = "0123456789012345678901234567890123456789012345678901234567890123456789"
 	c := f.node.Dial("s")
 	for key := range floodCacheKeys {
-		c.MustCall("kv.set", "key", fmt.Sprint(key), "value", rand.Text())
+		c.MustCall("kv.set", "key", fmt.Sprint(key), "value", rand.Text(), "evictable", true)
 	}
 	for user := range f.users {
 		visit(t, c, fmt.Sprint("user", user), "")

@@ -138,7 +138,7 @@ func TestSessionEnd_LeavesNothingForWaiters(t *testing.T) {
 func TestRegenerate_AtMemoryLimitKeepsSession(t *testing.T) {
 	forEachHandler(t, siteConfig{daemon: "[memory]\nlimit = '1MiB'\n"}, func(t *testing.T, s scriptedSite) {
 		v := s.login()
-		s.assertStored(v, `{"user":"eve"}`) // which establishes the session
+		s.assertStored(v, `{"user":"eve"}`) // which protects the session
 		for i, size := 0, 1<<16; size > 0; i++ {
 			if _, err := s.Call("session.import", "id", fmt.Sprint(i), "data", make([]byte, size), "ttl_ms", 600_000); err != nil {
 				size /= 2

@@ -115,17 +115,17 @@ func TestGuarantee6_Durability(t *testing.T) {
 	load.stopAndVerify(t)
 }
 
-func TestGuarantee7_EstablishedSessionsAndLocksAreNeverEvicted(t *testing.T) {
+func TestGuarantee7_FloodEvictsNoLabeledSessionOrLock(t *testing.T) {
 	t.Parallel()
 	c := harness.StartDaemon(t, "memory.limit = '2MiB'\n").Dial("s")
-	c.MustCall("session.commit", "id", "visitor", "data", "n|i:1;", "ttl_ms", 60_000)
-	c.MustCall("session.open", "id", "visitor")
+	c.MustCall("session.commit", "id", "visitor", "data", "n|i:1;", "label", "alice", "ttl_ms", 60_000)
 	c.MustCall("lock.acquire", "name", "report", "token", "mine")
 	value := make([]byte, 4<<10)
 	rand.Read(value) // incompressible
 	for i := range 2000 {
-		c.MustCall("kv.set", "key", fmt.Sprint(i), "value", value)
+		c.MustCall("kv.set", "key", fmt.Sprint(i), "value", value, "evictable", true)
 		c.MustCall("session.commit", "id", fmt.Sprint("bot", i), "data", value, "ttl_ms", 60_000)
+		c.MustCall("session.open", "id", fmt.Sprint("bot", i))
 	}
 	evicted, _ := harness.Field(t, c.MustCall("server.status"), "evicted").(int64)
 	require(t, evicted > 0, "nothing was evicted")
@@ -136,12 +136,12 @@ func TestGuarantee7_EstablishedSessionsAndLocksAreNeverEvicted(t *testing.T) {
 		"the lock was evicted")
 }
 
-func TestGuarantee7_SecondRequestEstablishesSession(t *testing.T) {
+func TestGuarantee7_SecondRequestProtectsSession(t *testing.T) {
 	// With one worker, a second request meets the state that the first one left in the process.
 	forEachHandler(t, siteConfig{workers: 1, daemon: "memory.limit = '256KiB'\n"}, func(t *testing.T, s scriptedSite) {
 		type expectation struct {
 			*visitor
-			established bool
+			isProtected bool
 		}
 		cases := make(map[string]expectation)
 		for _, mode := range []string{"", mergeMode} {
@@ -160,7 +160,7 @@ func TestGuarantee7_SecondRequestEstablishesSession(t *testing.T) {
 		}
 		for name, tc := range cases {
 			survived := s.run(tc.visitor, "").MustBeOK(t).Number("read") > 0
-			require(t, survived == tc.established, "%s: survived the flood = %v", name, survived)
+			require(t, survived == tc.isProtected, "%s: survived the flood = %v", name, survived)
 		}
 	})
 }

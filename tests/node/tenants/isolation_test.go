@@ -157,19 +157,19 @@ func TestMemoryLimit_AffectsOnlyOwnTenant(t *testing.T) {
 	a, b, redis := d.Dial("a"), d.Dial("b"), dialRedis(t, d, "a")
 	const valueCount = 50
 	for i := range valueCount {
-		b.MustCall("kv.set", "key", fmt.Sprint("k", i), "value", randomBytes(10_000))
+		b.MustCall("kv.set", "key", fmt.Sprint("k", i), "value", randomBytes(10_000), "evictable", true)
 	}
 	for i := range 1000 {
-		a.MustCall("kv.set", "key", fmt.Sprint("k", i), "value", randomBytes(10_000))
+		a.MustCall("kv.set", "key", fmt.Sprint("k", i), "value", randomBytes(10_000), "evictable", true)
 	}
 	if n := harness.Field(t, a.MustCall("server.status"), "evicted"); n.(int64) < 800 {
 		t.Errorf("tenant a evicted %v of 1000 values, want at least 800", n)
 	}
 	var err error
 	for i := 0; err == nil && i < 1000; i++ {
-		_, err = a.Call(t.Context(), "session.import", harness.Params("id", fmt.Sprint("id", i), "data", randomBytes(10_000), "ttl_ms", 600_000))
+		_, err = a.Call(t.Context(), "kv.set", harness.Params("key", fmt.Sprint("state", i), "value", randomBytes(10_000)))
 	}
-	e := harness.RequireError(t, "session write above the limit", err, client.Refused, "full")
+	e := harness.RequireError(t, "unevictable write above the limit", err, client.Refused, "full")
 	if !strings.Contains(e.Message, "the tenant's memory_limit") {
 		t.Errorf("error does not name the tenant's limit: %s", e.Message)
 	}
@@ -194,10 +194,10 @@ func TestSharedMemoryLimit_EvictsFromLargestTenant(t *testing.T) {
 	d := startDaemon(t, "memory.limit = '4MiB'", "", "")
 	a, b := d.Dial("a"), d.Dial("b")
 	for i := range 20 {
-		b.MustCall("kv.set", "key", fmt.Sprint("k", i), "value", randomBytes(10_000))
+		b.MustCall("kv.set", "key", fmt.Sprint("k", i), "value", randomBytes(10_000), "evictable", true)
 	}
 	for i := range 1000 {
-		a.MustCall("kv.set", "key", fmt.Sprint("k", i), "value", randomBytes(10_000))
+		a.MustCall("kv.set", "key", fmt.Sprint("k", i), "value", randomBytes(10_000), "evictable", true)
 	}
 	if s := b.MustCall("server.status"); harness.Field(t, s, "values") != int64(20) {
 		t.Errorf("tenant b's values were evicted: %v", s)

@@ -15,9 +15,8 @@ func (e *Engine) mayEvict(shard int) bool {
 // server that leads few groups could fill up with replicated entries and reject sessions.
 func (e *Engine) requestEvictions() {
 	for share := range e.cfg.Store.Excess() {
-		replicas := int64(max(1, e.countGroups(func(g *group) bool { return g.raft != nil })))
-		share.Bytes /= replicas
-		share.RetainBytes /= replicas * shardsPerGroup
+		share.Bytes = max(1, share.Bytes/e.replicaCount())
+		share.RetainBytes /= e.replicaCount()
 		for _, g := range e.allGroups() {
 			switch {
 			case g.raft == nil || g.leader == 0:
@@ -30,8 +29,15 @@ func (e *Engine) requestEvictions() {
 	}
 }
 
-// evict evicts from one of the group's shards, chosen round-robin.
-func (g *group) evict(excess store.Excess) {
-	g.engine.cfg.Store.Evict(excess, g.storeShard(g.engine.ticks%shardsPerGroup),
-		g.clock.now(g.engine.cfg.Clock()))
+// evict frees one group's share of an excess. The entries may belong to any group that this server
+// leads, because the eviction order spans them all.
+func (g *group) evict(share store.Excess) {
+	e := g.engine
+	share.RetainBytes *= e.replicaCount()
+	e.cfg.Store.Evict(share, g.clock.now(e.cfg.Clock()), e.shardClock)
+}
+
+// replicaCount returns the number of local replicas, and at least 1.
+func (e *Engine) replicaCount() int64 {
+	return int64(max(1, e.countGroups(func(g *group) bool { return g.raft != nil })))
 }

@@ -117,7 +117,7 @@ func newSimulation(t testing.TB, seed uint64, nodes int, options ...func(*simula
 		maxDelay: 2, maxResponseDelay: 1,
 		replicas: 3, zones: 1, pace: 1, log: new(strings.Builder), eventCounts: make(map[string]int),
 		effective: make(map[command.Op]int), sweep: (*simNode).sweep,
-		limits: store.Limits{Tenants: map[string]int64{opKeyspace.Tenant: opMemoryLimit}},
+		limits: store.Limits{Tenants: map[string]int64{opKeyspace.Tenant: opMemoryLimit}, Eviction: store.AllKeysLRU},
 	}
 	if nodes < sim.replicas {
 		sim.replicas = 1

@@ -209,6 +209,7 @@ func TestReplica_RebuiltAfterFailure(t *testing.T) {
 func TestEviction_KeepsReplicasEqual(t *testing.T) {
 	const limit = 1 << 20
 	for _, limits := range []store.Limits{{Total: limit}, {Tenants: map[string]int64{simKeyspace.Tenant: limit}}} {
+		limits.Eviction = store.AllKeysLRU
 		for _, size := range []int{3, 5} {
 			sim := newSimulation(t, 1, size, func(sim *simulation) { sim.limits = limits })
 			sim.awaitConvergence()

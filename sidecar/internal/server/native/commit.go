@@ -58,7 +58,7 @@ func (c *conn) commitCommand(req wire.SessionCommitRequest) (*command.SessionCom
 		TTLMillis:       req.TTLMillis,
 		Touch:           req.Touch,
 		Release:         req.Release,
-		Successor:       req.Successor,
+		Protect:         req.Successor,
 		OnConflict:      policy,
 		CreateIfMissing: req.Touch && req.Data != nil,
 		Mergeable:       policy == command.ConflictMerge && len(req.Token) == 0,

@@ -86,8 +86,8 @@ func rejectionError(r *command.Result) *wire.Error {
 	if r.Memory.PerTenant {
 		setting = "the tenant's memory_limit"
 	}
-	if r.Memory.Admission {
-		setting = "new sessions may use 7/8 of " + setting
+	if r.Memory.Class.IsUnevictable() {
+		setting = "values that cannot be evicted and locks may use half of " + setting + "; see memory.eviction"
 	}
 	return newError(wire.Refused, r.Reason.String(),
 		fmt.Sprintf("%s: %d bytes required, %d of %d in use (%s)", rejectionMessages[r.Reason], r.RequiredBytes, r.Memory.Bytes, r.Memory.Limit, setting),

@@ -64,7 +64,6 @@ func sessionOpen(c *conn, req wire.SessionOpenRequest) (wire.SessionOpenResponse
 		ReadIfBusy:  readIfBusy,
 		SameRequest: req.SameRequest,
 		Wait:        locks.Milliseconds(req.WaitMillis),
-		Successor:   req.Successor,
 	}
 	client := cmd.Client
 	id := string(req.ID)

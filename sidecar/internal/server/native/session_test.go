@@ -6,8 +6,6 @@ import (
 	"testing"
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
-	"github.com/coatcheck/coatcheck/sidecar/internal/journal"
-	"github.com/coatcheck/coatcheck/sidecar/internal/store"
 	"github.com/coatcheck/coatcheck/sidecar/internal/wire"
 	"github.com/coatcheck/coatcheck/tools/dev/check"
 )
@@ -162,29 +160,6 @@ func TestSessionDestroy_WaitersShareCopyInFIFOOrder(t *testing.T) {
 	}
 	if holder.mustCall("session.exists", "id", "id") != false || srv.locker.Held() != 1 {
 		t.Errorf("want no session and only the later arrival's lock; %d locks are held", srv.locker.Held())
-	}
-}
-
-func TestSessionCommit_SuccessorUsesBoundedReserve(t *testing.T) {
-	const limit = 256 << 10
-	data := store.New(store.Limits{Total: limit})
-	cli := startServerWith(t, journal.NewLocal(data, now, nil), nil).connect()
-	fill := func(method string, params func(name string) wire.Pairs) (created int) {
-		for ; created < limit; created++ {
-			if _, err := cli.Call(t.Context(), method, params(fmt.Sprint(created))); err != nil {
-				break
-			}
-		}
-		return created
-	}
-	fill("lock.acquire", func(name string) wire.Pairs { return p("name", name, "token", "t") })
-	cli.mustFail(wire.Refused, "full", "session.commit", "id", "new", "data", "x", "ttl_ms", 60_000)
-	cli.mustCall("session.open", "id", "new", "token", "t", "successor", true)
-	created := fill("session.commit", func(id string) wire.Pairs {
-		return p("id", id, "data", "x", "ttl_ms", 60_000, "successor", true)
-	})
-	if created == 0 || data.Size() > limit+limit/8 {
-		t.Errorf("%d successors were created, and %d of %d bytes are in use", created, data.Size(), limit)
 	}
 }
 

@@ -16,16 +16,6 @@ const (
 	FormatJSON         Format = "json"
 )
 
-// IsEmpty reports whether data encodes an empty $_SESSION in the php, php_serialize, igbinary or
-// msgpack format.
-func IsEmpty(data []byte) bool {
-	switch string(data) {
-	case "", "a:0:{}", "\x00\x00\x00\x02\x14\x00", "\x90":
-		return true
-	}
-	return false
-}
-
 // maxEntries bounds the memory usage of a merge. An array with more entries is not split.
 const maxEntries = 1 << 16
 

@@ -51,18 +51,20 @@ type Body struct {
 	TombstoneUntil     int64                  `protobuf:"varint,22,opt,name=tombstone_until,json=tombstoneUntil,proto3" json:"tombstone_until,omitempty"`
 	Mergeable          bool                   `protobuf:"varint,23,opt,name=mergeable,proto3" json:"mergeable,omitempty"`
 	Label              []byte                 `protobuf:"bytes,24,opt,name=label,proto3" json:"label,omitempty"`
-	Established        bool                   `protobuf:"varint,38,opt,name=established,proto3" json:"established,omitempty"`
+	Protected          bool                   `protobuf:"varint,38,opt,name=protected,proto3" json:"protected,omitempty"`
 	Imported           bool                   `protobuf:"varint,39,opt,name=imported,proto3" json:"imported,omitempty"`
 	Owner              []byte                 `protobuf:"bytes,40,opt,name=owner,proto3" json:"owner,omitempty"`
-	Time               int64                  `protobuf:"varint,27,opt,name=time,proto3" json:"time,omitempty"` // of the grant or release
+	FirstRevision      uint64                 `protobuf:"varint,43,opt,name=first_revision,json=firstRevision,proto3" json:"first_revision,omitempty"`
+	Time               int64                  `protobuf:"varint,27,opt,name=time,proto3" json:"time,omitempty"` // of the grant or release; also of a change to a session, but not in a snapshot
 	Shared             bool                   `protobuf:"varint,28,opt,name=shared,proto3" json:"shared,omitempty"`
 	ReleasedToken      []byte                 `protobuf:"bytes,29,opt,name=released_token,json=releasedToken,proto3" json:"released_token,omitempty"`
 	HolderOwner        []byte                 `protobuf:"bytes,41,opt,name=holder_owner,json=holderOwner,proto3" json:"holder_owner,omitempty"`
 	ExtraSlots         uint64                 `protobuf:"varint,42,opt,name=extra_slots,json=extraSlots,proto3" json:"extra_slots,omitempty"`                         // the holder's weight minus 1
 	HashElements       [][]byte               `protobuf:"bytes,14,rep,name=hash_elements,json=hashElements,proto3" json:"hash_elements,omitempty"`                    // alternating names and values, or the deleted names
 	UncompressedLength uint64                 `protobuf:"varint,30,opt,name=uncompressed_length,json=uncompressedLength,proto3" json:"uncompressed_length,omitempty"` // 0 if data is not compressed
-	BaseRevision       uint64                 `protobuf:"varint,31,opt,name=base_revision,json=baseRevision,proto3" json:"base_revision,omitempty"`                   // an append applies only to a string with this revision
-	BaseLength         uint64                 `protobuf:"varint,32,opt,name=base_length,json=baseLength,proto3" json:"base_length,omitempty"`                         // and this length
+	CacheEntry         bool                   `protobuf:"varint,44,opt,name=cache_entry,json=cacheEntry,proto3" json:"cache_entry,omitempty"`
+	BaseRevision       uint64                 `protobuf:"varint,31,opt,name=base_revision,json=baseRevision,proto3" json:"base_revision,omitempty"` // an append applies only to a string with this revision
+	BaseLength         uint64                 `protobuf:"varint,32,opt,name=base_length,json=baseLength,proto3" json:"base_length,omitempty"`       // and this length
 	NestedRecords      [][]byte               `protobuf:"bytes,15,rep,name=nested_records,json=nestedRecords,proto3" json:"nested_records,omitempty"`
 	Shard              uint64                 `protobuf:"varint,33,opt,name=shard,proto3" json:"shard,omitempty"`
 	ShardSet           []byte                 `protobuf:"bytes,34,opt,name=shard_set,json=shardSet,proto3" json:"shard_set,omitempty"` // a little-endian bitmap of the flushed shards
@@ -257,9 +259,9 @@ func (x *Body) GetLabel() []byte {
 	return nil
 }
 
-func (x *Body) GetEstablished() bool {
+func (x *Body) GetProtected() bool {
 	if x != nil {
-		return x.Established
+		return x.Protected
 	}
 	return false
 }
@@ -276,6 +278,13 @@ func (x *Body) GetOwner() []byte {
 		return x.Owner
 	}
 	return nil
+}
+
+func (x *Body) GetFirstRevision() uint64 {
+	if x != nil {
+		return x.FirstRevision
+	}
+	return 0
 }
 
 func (x *Body) GetTime() int64 {
@@ -325,6 +334,13 @@ func (x *Body) GetUncompressedLength() uint64 {
 		return x.UncompressedLength
 	}
 	return 0
+}
+
+func (x *Body) GetCacheEntry() bool {
+	if x != nil {
+		return x.CacheEntry
+	}
+	return false
 }
 
 func (x *Body) GetBaseRevision() uint64 {
@@ -449,8 +465,7 @@ var File_record_proto protoreflect.FileDescriptor
 
 const file_record_proto_rawDesc = "" +
 	"\n" +
-	"\frecord.proto\x12\x10coatcheck.record\"\xc8\n" +
-	"\n" +
+	"\frecord.proto\x12\x10coatcheck.record\"\x8c\v\n" +
 	"\x04Body\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\fR\x06tenant\x12\x16\n" +
 	"\x06bucket\x18\x02 \x01(\fR\x06bucket\x12\x10\n" +
@@ -478,10 +493,11 @@ const file_record_proto_rawDesc = "" +
 	"\x10destroy_revision\x18\x15 \x01(\x04R\x0fdestroyRevision\x12'\n" +
 	"\x0ftombstone_until\x18\x16 \x01(\x03R\x0etombstoneUntil\x12\x1c\n" +
 	"\tmergeable\x18\x17 \x01(\bR\tmergeable\x12\x14\n" +
-	"\x05label\x18\x18 \x01(\fR\x05label\x12 \n" +
-	"\vestablished\x18& \x01(\bR\vestablished\x12\x1a\n" +
+	"\x05label\x18\x18 \x01(\fR\x05label\x12\x1c\n" +
+	"\tprotected\x18& \x01(\bR\tprotected\x12\x1a\n" +
 	"\bimported\x18' \x01(\bR\bimported\x12\x14\n" +
-	"\x05owner\x18( \x01(\fR\x05owner\x12\x12\n" +
+	"\x05owner\x18( \x01(\fR\x05owner\x12%\n" +
+	"\x0efirst_revision\x18+ \x01(\x04R\rfirstRevision\x12\x12\n" +
 	"\x04time\x18\x1b \x01(\x03R\x04time\x12\x16\n" +
 	"\x06shared\x18\x1c \x01(\bR\x06shared\x12%\n" +
 	"\x0ereleased_token\x18\x1d \x01(\fR\rreleasedToken\x12!\n" +
@@ -489,7 +505,9 @@ const file_record_proto_rawDesc = "" +
 	"\vextra_slots\x18* \x01(\x04R\n" +
 	"extraSlots\x12#\n" +
 	"\rhash_elements\x18\x0e \x03(\fR\fhashElements\x12/\n" +
-	"\x13uncompressed_length\x18\x1e \x01(\x04R\x12uncompressedLength\x12#\n" +
+	"\x13uncompressed_length\x18\x1e \x01(\x04R\x12uncompressedLength\x12\x1f\n" +
+	"\vcache_entry\x18, \x01(\bR\n" +
+	"cacheEntry\x12#\n" +
 	"\rbase_revision\x18\x1f \x01(\x04R\fbaseRevision\x12\x1f\n" +
 	"\vbase_length\x18  \x01(\x04R\n" +
 	"baseLength\x12%\n" +

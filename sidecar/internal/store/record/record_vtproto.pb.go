@@ -44,6 +44,25 @@ func (m *Body) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 	_ = i
 	var l int
 	_ = l
+	if m.CacheEntry {
+		i--
+		if m.CacheEntry {
+			dAtA[i] = 1
+		} else {
+			dAtA[i] = 0
+		}
+		i--
+		dAtA[i] = 0x2
+		i--
+		dAtA[i] = 0xe0
+	}
+	if m.FirstRevision != 0 {
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.FirstRevision))
+		i--
+		dAtA[i] = 0x2
+		i--
+		dAtA[i] = 0xd8
+	}
 	if m.ExtraSlots != 0 {
 		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.ExtraSlots))
 		i--
@@ -81,9 +100,9 @@ func (m *Body) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i--
 		dAtA[i] = 0xb8
 	}
-	if m.Established {
+	if m.Protected {
 		i--
-		if m.Established {
+		if m.Protected {
 			dAtA[i] = 1
 		} else {
 			dAtA[i] = 0
@@ -557,7 +576,7 @@ func (m *Body) SizeVT() (n int) {
 	if m.ShardRevision != 0 {
 		n += 2 + protohelpers.SizeOfVarint(uint64(m.ShardRevision))
 	}
-	if m.Established {
+	if m.Protected {
 		n += 3
 	}
 	if m.Imported {
@@ -573,6 +592,12 @@ func (m *Body) SizeVT() (n int) {
 	}
 	if m.ExtraSlots != 0 {
 		n += 2 + protohelpers.SizeOfVarint(uint64(m.ExtraSlots))
+	}
+	if m.FirstRevision != 0 {
+		n += 2 + protohelpers.SizeOfVarint(uint64(m.FirstRevision))
+	}
+	if m.CacheEntry {
+		n += 3
 	}
 	return n
 }
@@ -1498,7 +1523,7 @@ func (m *Body) UnmarshalVTUnsafe(dAtA []byte) error {
 			}
 		case 38:
 			if wireType != 0 {
-				return fmt.Errorf("proto: wrong wireType = %d for field Established", wireType)
+				return fmt.Errorf("proto: wrong wireType = %d for field Protected", wireType)
 			}
 			var v int
 			for shift := uint(0); ; shift += 7 {
@@ -1515,7 +1540,7 @@ func (m *Body) UnmarshalVTUnsafe(dAtA []byte) error {
 					break
 				}
 			}
-			m.Established = bool(v != 0)
+			m.Protected = bool(v != 0)
 		case 39:
 			if wireType != 0 {
 				return fmt.Errorf("proto: wrong wireType = %d for field Imported", wireType)
@@ -1617,6 +1642,45 @@ func (m *Body) UnmarshalVTUnsafe(dAtA []byte) error {
 					break
 				}
 			}
+		case 43:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field FirstRevision", wireType)
+			}
+			m.FirstRevision = 0
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				m.FirstRevision |= uint64(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+		case 44:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field CacheEntry", wireType)
+			}
+			var v int
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				v |= int(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+			m.CacheEntry = bool(v != 0)
 		default:
 			iNdEx = preIndex
 			skippy, err := protohelpers.Skip(dAtA[iNdEx:])

@@ -1,0 +1,121 @@
+package store
+
+import "github.com/coatcheck/coatcheck/sidecar/internal/command"
+
+// This file divides a memory limit among the classes of entries. See docs/decisions/memory.md.
+
+// lockReserveDivisor sizes the part of a limit that only named locks may use.
+const lockReserveDivisor = 32
+
+// demand is the additional memory that a write needs.
+type demand struct {
+	class command.MemoryClass
+	bytes int64
+}
+
+// noDemand fits whenever the store is within its limit.
+var noDemand = demand{class: command.EvictableValues}
+
+// budget describes how a limit would be used if a demand were granted. All fields are in bytes.
+type budget struct {
+	// capacity is what sessions and values divide: the limit without the lock reserve and the near
+	// caches. Each side is guaranteed half of it, and may borrow what the other does not use.
+	capacity int64
+
+	sessions    int64
+	evictable   int64 // values, and the fragmentation that is charged to them
+	unevictable int64 // values, and the named locks that exceed their reserve
+}
+
+func (u *usage) budget(d demand) budget {
+	var added [command.MemoryClassCount]int64
+	added[d.class] = d.bytes
+	wanted := func(class command.MemoryClass) int64 { return u.classBytes[class].Load() + added[class] }
+
+	evictable, unevictable := wanted(command.EvictableValues), wanted(command.UnevictableValues)
+	locks, lockReserve := wanted(command.NamedLocks), u.limit/lockReserveDivisor
+	return budget{
+		capacity: u.limit - lockReserve - u.reserved.Load(),
+		sessions: u.entryBytes() + d.bytes - evictable - unevictable - locks,
+		// Fragmentation takes at most half of the cache's room, and none from anything else.
+		evictable:   evictable + min(u.fragmentation.Load(), evictable),
+		unevictable: unevictable + max(0, locks-lockReserve),
+	}
+}
+
+func (b budget) share() int64 { return b.capacity / 2 }
+
+func (b budget) values() int64 { return b.evictable + b.unevictable }
+
+// deficit is negative if there is free memory.
+func (b budget) deficit() int64 { return b.sessions + b.values() - b.capacity }
+
+// fits reports whether d can be granted without evicting.
+func (u *usage) fits(d demand) bool {
+	if u.limit == 0 {
+		return true
+	}
+	if d.class == command.NamedLocks && u.classBytes[d.class].Load()+d.bytes <= u.limit/lockReserveDivisor {
+		return true
+	}
+	b := u.budget(d)
+	return b.deficit() <= 0 && !b.borrowsUnevictable(d)
+}
+
+// borrowsUnevictable reports whether d would take memory that sessions could never reclaim.
+func (b budget) borrowsUnevictable(d demand) bool {
+	return d.class.IsUnevictable() && b.unevictable > b.share()
+}
+
+// canReserve reports whether bytes may be taken out of the capacity.
+func (u *usage) canReserve(bytes int64) bool {
+	b := u.budget(noDemand)
+	b.capacity -= bytes
+	return u.limit == 0 || b.capacity >= u.limit/4 && b.unevictable <= b.share()
+}
+
+// surplus holds, for each class, the bytes that may be evicted.
+type surplus [command.MemoryClassCount]int64
+
+// surplus returns what may be evicted for d: whatever exceeds the share of its class in b.
+func (u *usage) surplus(b budget, d demand) (s surplus) {
+	var held, wanted [command.MemoryClassCount]int64
+	for class := range held {
+		held[class] = u.classBytes[class].Load()
+	}
+	wanted = held
+	wanted[d.class] += d.bytes
+
+	s[command.Tombstones] = held[command.Tombstones]
+	s[command.EvictableValues] = min(u.budget(noDemand).evictable, b.values()-b.share())
+	if d.class.IsSession() || b.sessions > b.share() {
+		room := max(b.share(), b.capacity-b.values())
+		labeledShare := room - room/4
+		protectedShare := (room - min(wanted[command.LabeledSessions], labeledShare)) / 2
+
+		s[command.ProbationarySessions] = held[command.ProbationarySessions]
+		s[command.ProtectedSessions] = min(held[command.ProtectedSessions], wanted[command.ProtectedSessions]-protectedShare)
+		s[command.LabeledSessions] = min(held[command.LabeledSessions], wanted[command.LabeledSessions]-labeledShare)
+	}
+	for class := range s {
+		s[class] = max(0, s[class])
+	}
+	return s
+}
+
+// canFitByEvicting reports whether evicting the whole surplus would make room for d. pinnedBytes
+// belong to the entry that is being written, so evicting cannot free them.
+func (u *usage) canFitByEvicting(d demand, pinnedBytes int64) bool {
+	if u.fits(d) {
+		return true
+	}
+	b := u.budget(d)
+	s := u.surplus(b, d)
+	sessions := s[command.ProbationarySessions] + s[command.ProtectedSessions] + s[command.LabeledSessions]
+	if d.class.IsSession() {
+		sessions = max(0, sessions-pinnedBytes)
+	} else {
+		sessions = min(sessions, max(0, b.sessions-b.share()))
+	}
+	return !b.borrowsUnevictable(d) && b.deficit() <= s[command.Tombstones]+s[command.EvictableValues]+sessions
+}

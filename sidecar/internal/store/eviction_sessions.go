@@ -1,0 +1,144 @@
+package store
+
+import (
+	"container/heap"
+	"math"
+
+	"github.com/coatcheck/coatcheck/sidecar/internal/command"
+)
+
+// sessionClass returns the class of an entry with the given properties.
+func sessionClass(isLabeled, isProtected bool) command.MemoryClass {
+	switch {
+	case isLabeled:
+		return command.LabeledSessions
+	case isProtected:
+		return command.ProtectedSessions
+	}
+	return command.ProbationarySessions
+}
+
+func (sess *session) classify() command.MemoryClass {
+	if sess.data == nil && sess.holder == nil && !sess.protected {
+		return command.Tombstones
+	}
+	return sessionClass(sess.label != nil, sess.protected)
+}
+
+// usedUntil orders sessions for eviction. A locked session is in use until its lease expires, so
+// it comes after the unlocked ones. The result is never 0.
+func (sess *session) usedUntil() int64 {
+	if sess.holder != nil {
+		return max(1, sess.lastUse, sess.holder.expiresAt)
+	}
+	return max(1, sess.lastUse)
+}
+
+// lruHeap is a min-heap of the sessions of one class and shard, by usedUntil. Unlike a list, it
+// can be restored from a snapshot in any order.
+type lruHeap []*session
+
+func (h lruHeap) Len() int           { return len(h) }
+func (h lruHeap) Less(i, j int) bool { return h[i].usedUntil() < h[j].usedUntil() }
+
+func (h lruHeap) Swap(i, j int) {
+	h[i], h[j] = h[j], h[i]
+	h[i].lruIndex, h[j].lruIndex = uint32(i+1), uint32(j+1)
+}
+
+func (h *lruHeap) Push(element any) {
+	sess := element.(*session)
+	*h = append(*h, sess)
+	sess.lruIndex = uint32(len(*h))
+}
+
+func (h *lruHeap) Pop() any {
+	last := len(*h) - 1
+	sess := (*h)[last]
+	(*h)[last] = nil
+	*h = shrinkSlice((*h)[:last])
+	sess.lruIndex = 0
+	return sess
+}
+
+// chargeSession sets the memory that is charged for a session, and updates its class and its
+// position in the eviction order. A cost of 0 means that the entry is being dropped.
+func (sh *shard) chargeSession(sess *session, cost int64) {
+	class := sess.classify()
+	if sess.lruIndex != 0 && (cost == 0 || class != sess.class) {
+		heap.Remove(&sh.lru[sess.class], int(sess.lruIndex-1))
+		sh.chargeClass(sess.class, -int64(sess.cost))
+		sess.cost = 0
+		sh.publishOldest(sess.class)
+	}
+	if cost == 0 {
+		return
+	}
+	sh.chargeClass(class, cost-int64(sess.cost))
+	sess.class = class
+	sess.cost = uint32(cost)
+	if sess.lruIndex == 0 {
+		heap.Push(&sh.lru[class], sess)
+	} else {
+		heap.Fix(&sh.lru[class], int(sess.lruIndex-1))
+	}
+	sh.publishOldest(class)
+}
+
+// publishOldest updates the shard's slot in tenant.oldestUse.
+func (sh *shard) publishOldest(class command.MemoryClass) {
+	var oldest int64
+	if len(sh.lru[class]) > 0 {
+		oldest = sh.lru[class][0].usedUntil()
+	}
+	if slot := &sh.tenant.oldestUse[class][sh.number]; slot.Load() != oldest {
+		slot.Store(oldest)
+	}
+}
+
+// evictSession evicts the tenant's least recently used session of the classes, and reports whether
+// there was one.
+func (e *evictor) evictSession(t *tenant, classes []command.MemoryClass) bool {
+	var exhausted [command.SessionClassCount][command.Shards]bool
+	for {
+		var victimShard *shard
+		var victimClass command.MemoryClass
+		oldest := int64(math.MaxInt64)
+		for _, class := range classes {
+			for i := range command.Shards {
+				used := t.oldestUse[class][i].Load()
+				if used != 0 && used < oldest && !exhausted[class][i] && e.store.mayEvict(i) {
+					oldest, victimShard, victimClass = used, &t.shards[i], class
+				}
+			}
+		}
+		if victimShard == nil {
+			return false
+		}
+		if freed := victimShard.evictSession(victimClass, *e.header); freed > 0 {
+			e.recordEviction(t, victimClass, freed)
+			return true
+		}
+		exhausted[victimClass][victimShard.number] = true
+	}
+}
+
+// evictSession removes the least recently used session of a class as expiry does, so late writes
+// to it are fenced off. It returns the bytes freed, or 0 if that session is locked or is the one
+// that the requester is writing.
+func (sh *shard) evictSession(class command.MemoryClass, requester command.Header) (freed int64) {
+	sh.mu.Lock()
+	defer sh.mu.Unlock()
+	if len(sh.lru[class]) == 0 || !sh.store.mayEvict(sh.number) {
+		return 0
+	}
+	refreshTime(&requester, sh.number)
+	victim := sh.lru[class][0]
+	if victim.holder.active(requester.Now) || victim.key == string(requester.Key) {
+		return 0
+	}
+	freed = int64(victim.cost)
+	sh.emitRecord(victim.removalRecord())
+	victim.drop(sh)
+	return freed
+}

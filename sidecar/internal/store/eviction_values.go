@@ -1,0 +1,143 @@
+package store
+
+import "github.com/coatcheck/coatcheck/sidecar/internal/command"
+
+// Eviction selects the values that may be evicted, in addition to those that were written as
+// evictable. The policies are those of Redis's maxmemory-policy.
+type Eviction uint8
+
+// Eviction policies.
+const (
+	NoEviction  Eviction = iota // none
+	VolatileLRU                 // those that have a TTL
+	AllKeysLRU                  // all
+)
+
+// valueClass returns the class of a value. expiresAt is 0 if it has no TTL.
+func (s *Store) valueClass(isCacheEntry bool, expiresAt int64) command.MemoryClass {
+	policy := s.limits.Eviction
+	if isCacheEntry || policy == AllKeysLRU || policy == VolatileLRU && expiresAt != 0 {
+		return command.EvictableValues
+	}
+	return command.UnevictableValues
+}
+
+func (v *value) class() command.MemoryClass {
+	if int(v.listIndex) < v.bucket.evictableCount {
+		return command.EvictableValues
+	}
+	return command.UnevictableValues
+}
+
+// charges returns the memory that is charged for the bucket. Its own overhead can be reclaimed only
+// by evicting all of its values.
+func (b *bucket) charges() (evictable, unevictable int64) {
+	if b.unevictableBytes == 0 {
+		return b.bytes, 0
+	}
+	unevictable = b.unevictableBytes + bucketCost(b.name.Bucket)
+	return b.bytes - unevictable, unevictable
+}
+
+// chargeValue sets the memory that is charged for a value, and updates its class.
+func (sh *shard) chargeValue(v *value, cost int64) {
+	sh.chargeValueAs(v, sh.store.valueClass(v.isCacheEntry, v.dueAt), cost)
+}
+
+func (sh *shard) chargeValueAs(v *value, class command.MemoryClass, cost int64) {
+	b := v.bucket
+	evictableBefore, unevictableBefore := b.charges()
+	if v.class() == command.UnevictableValues {
+		b.unevictableBytes -= v.cost
+	}
+	if class == command.UnevictableValues {
+		b.unevictableBytes += cost
+	}
+	b.bytes += cost - v.cost
+	v.cost = cost
+	b.moveToClass(v, class)
+	evictable, unevictable := b.charges()
+	sh.chargeClass(command.EvictableValues, evictable-evictableBefore)
+	sh.chargeClass(command.UnevictableValues, unevictable-unevictableBefore)
+}
+
+// moveToClass moves a value across the boundary that divides valueList.
+func (b *bucket) moveToClass(v *value, class command.MemoryClass) {
+	if v.class() == class {
+		return
+	}
+	boundary := b.evictableCount
+	if class == command.EvictableValues {
+		b.evictableCount++
+	} else {
+		b.evictableCount--
+		boundary--
+	}
+	other := b.valueList[boundary]
+	b.valueList[v.listIndex], b.valueList[boundary] = other, v
+	other.listIndex, v.listIndex = v.listIndex, other.listIndex
+}
+
+// evictValue evicts one of the tenant's values, and reports whether there was one.
+func (e *evictor) evictValue(t *tenant) bool {
+	if t.usage.classBytes[command.EvictableValues].Load() == 0 {
+		return false
+	}
+	for range command.Shards {
+		sh := &t.shards[e.nextShard%command.Shards]
+		e.nextShard++
+		if freed := sh.evictValue(e.header.Now); freed > 0 {
+			e.recordEviction(t, command.EvictableValues, freed)
+			return true
+		}
+	}
+	return false
+}
+
+// evictValue removes one value, and returns the bytes freed.
+func (sh *shard) evictValue(now int64) (freed int64) {
+	sh.mu.Lock()
+	defer sh.mu.Unlock()
+	if sh.classBytes[command.EvictableValues] == 0 || !sh.store.mayEvict(sh.number) {
+		return 0
+	}
+	victim := sh.sampleLRU()
+	freed = victim.cost
+	sh.deleteValue(victim, now)
+	return freed
+}
+
+// LRU is approximated by sampling, as in Redis.
+const (
+	lruSamplesPerBucket = 5
+	lruSampleBuckets    = 8
+)
+
+// sampleLRU returns the least recently used of a sample of the evictable values. The shard must
+// have one.
+func (sh *shard) sampleLRU() (oldest *value) {
+	first, sampledBuckets := sh.randomIndex(len(sh.bucketList)), 0
+	for i := 0; i < len(sh.bucketList) && sampledBuckets < lruSampleBuckets; i++ {
+		b := sh.bucketList[(first+i)%len(sh.bucketList)]
+		if b.evictableCount == 0 {
+			continue
+		}
+		sampledBuckets++
+		for range min(lruSamplesPerBucket, b.evictableCount) {
+			v := b.valueList[sh.randomIndex(b.evictableCount)]
+			if oldest == nil || v.lastAccess < oldest.lastAccess {
+				oldest = v
+			}
+		}
+	}
+	return oldest
+}
+
+// randomIndex returns a pseudorandom number in [0, n). A per-shard xorshift generator (Marsaglia,
+// 2003) keeps eviction deterministic.
+func (sh *shard) randomIndex(n int) int {
+	sh.randomState ^= sh.randomState << 13
+	sh.randomState ^= sh.randomState >> 7
+	sh.randomState ^= sh.randomState << 17
+	return int(sh.randomState % uint64(n))
+}

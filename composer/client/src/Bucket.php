@@ -14,14 +14,20 @@ final class Bucket implements KeyValueInterface
 {
     use KeyValueCommands;
 
+    private const EVICTABLE_METHODS = ['kv.set' => true, 'kv.mset' => true, 'kv.setnx' => true, 'kv.incr_by' => true];
+
     /** @var array{bucket?: string} added to the parameters of every request */
     private readonly array $params;
 
     /**
      * @param string $name empty for the default bucket
+     * @param bool $evictable see withEvictableWrites()
      */
-    public function __construct(private readonly TransportInterface $transport, string $name)
-    {
+    public function __construct(
+        private readonly TransportInterface $transport,
+        string $name,
+        private readonly bool $evictable = false,
+    ) {
         $this->params = $name === '' ? [] : ['bucket' => $name];
         $this->extensionSocket = $transport instanceof ExtensionTransport ? $transport->socket() : null;
         $this->bucketName = $name;
@@ -29,14 +35,21 @@ final class Bucket implements KeyValueInterface
 
     public function call(string $method, array $params = []): mixed
     {
-        return $this->transport->call($method, $params + $this->params);
+        return $this->transport->call($method, $params + $this->defaultParams($method));
     }
 
     public function pipeline(array $calls): array
     {
-        $params = $this->params;
         return $this->transport->pipeline(
-            array_map(static fn (array $call) => [$call[0], ($call[1] ?? []) + $params], $calls)
+            array_map(fn (array $call) => [$call[0], ($call[1] ?? []) + $this->defaultParams($call[0])], $calls)
         );
+    }
+
+    /** @return array{bucket?: string, evictable?: true} */
+    private function defaultParams(string $method): array
+    {
+        return $this->evictable && isset(self::EVICTABLE_METHODS[$method])
+            ? $this->params + ['evictable' => true]
+            : $this->params;
     }
 }

@@ -22,6 +22,11 @@ trait KeyValueCommands
     private readonly ?string $extensionSocket;
     private readonly string $bucketName;
 
+    public function withEvictableWrites(bool $evictable = true): KeyValueInterface
+    {
+        return new Bucket($this->transport, $this->bucketName, $evictable);
+    }
+
     public function get(string $key): ?string
     {
         if ($this->extensionSocket === null) {

@@ -17,6 +17,15 @@ use Coatcheck\RefusedException;
 interface KeyValueInterface
 {
     /**
+     * Returns the same bucket, with writes that mark their values as cache entries. A full daemon
+     * evicts those, whereas other values follow its memory.eviction setting. The last set, mset,
+     * setnx or increment of a key decides.
+     *
+     * @param bool $evictable false for writes that do not mark their values, which is the default
+     */
+    public function withEvictableWrites(bool $evictable = true): self;
+
+    /**
      * Returns the value, or null if the key does not exist.
      *
      * @throws CoatcheckException if the request fails

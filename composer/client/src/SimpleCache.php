@@ -20,17 +20,21 @@ final class SimpleCache implements CacheInterface
     private const MAX_KEY_LENGTH = 65_535;
 
     private readonly Serializer $serializer;
+    private readonly KeyValueInterface $entries;
 
     /**
      * @param KeyValueInterface $bucket from Client::bucket(); clear() flushes it
      * @param int|null $defaultTtlSeconds applies to values set without a TTL; null for no expiry
      * @param bool|list<class-string> $allowedClasses the allowed_classes option of unserialize()
+     * @param bool $evictable whether a full daemon may evict the values; never applies to increment()
      */
     public function __construct(
         private readonly KeyValueInterface $bucket,
         private readonly ?int $defaultTtlSeconds = null,
         bool|array $allowedClasses = true,
+        bool $evictable = true,
     ) {
+        $this->entries = $bucket->withEvictableWrites($evictable);
         $this->serializer = new Serializer($allowedClasses);
     }
 
@@ -57,7 +61,7 @@ final class SimpleCache implements CacheInterface
             $this->execute(fn () => $this->bucket->del($key));
             return true;
         }
-        return $this->execute(fn () => $this->bucket->set($key, $this->serializer->serialize($value), $ttlSeconds));
+        return $this->execute(fn () => $this->entries->set($key, $this->serializer->serialize($value), $ttlSeconds));
     }
 
     /**
@@ -111,7 +115,7 @@ final class SimpleCache implements CacheInterface
             $this->execute(fn () => $this->bucket->del(array_keys($stored)));
             return true;
         }
-        return $this->execute(fn () => $this->bucket->mset($stored, $ttlSeconds));
+        return $this->execute(fn () => $this->entries->mset($stored, $ttlSeconds));
     }
 
     /**

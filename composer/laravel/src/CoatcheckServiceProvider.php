@@ -106,6 +106,7 @@ final class CoatcheckServiceProvider extends ServiceProvider
             $app->make(ClientRegistry::class)->get($settings['dsn'] ?? null),
             (string) ($settings['prefix'] ?? $config->get('cache.prefix', '')),
             $config->get('cache.serializable_classes') ?? true,
+            (bool) ($settings['evictable'] ?? true),
         ), $settings);
         if (($settings['events'] ?? true) && $app->bound(Dispatcher::class)) {
             $repository->setEventDispatcher($app->make(Dispatcher::class));

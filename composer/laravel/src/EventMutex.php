@@ -12,7 +12,7 @@ use Illuminate\Console\Scheduling\Event;
 /**
  * Prevents scheduled tasks from overlapping.
  *
- * Depending on the version, Laravel's mutex either uses a cache entry, which can be evicted, or
+ * Depending on the version, Laravel's mutex either uses a cache entry, which a flush deletes, or
  * implements exists() by briefly acquiring the lock, which races with other schedulers. This one
  * always uses a lock and inspects it without acquiring it.
  */

@@ -24,7 +24,7 @@ final class ThrowsTagsTest extends TestCase
             '__construct', 'flushStaleTags', 'tags', 'lock', 'restoreLock', 'hasSeparateLockStore', 'getPrefix',
             'setPrefix', 'client', 'valuesBucket', 'tagsBucket',
         ],
-        'CoatcheckTagSet' => ['__construct', 'buildLookupCalls', 'qualifyKey', 'tagKey'],
+        'CoatcheckTagSet' => ['__construct', 'buildLookupCalls', 'buildRetainCalls', 'qualifyKey', 'tagKey'],
         'CoatcheckTaggedCache' => ['flushStale', 'getStore'],
         'CreatesLimiters' => ['funnel', 'throttle'],
         'CurrentRequest' => ['__construct', 'isReadOnly', 'usesMergeMode', 'describe', 'session'],

@@ -5,6 +5,7 @@ declare(strict_types=1);
 namespace Coatcheck\Symfony;
 
 use Coatcheck\Symfony\DependencyInjection\FrameworkPass;
+use Coatcheck\Symfony\DependencyInjection\NonEvictablePoolsPass;
 use Coatcheck\Symfony\DependencyInjection\SessionPass;
 use Coatcheck\Symfony\DependencyInjection\TagAwarePoolsPass;
 use Symfony\Component\DependencyInjection\Compiler\PassConfig;
@@ -31,5 +32,7 @@ final class CoatcheckBundle extends Bundle
         // Must run before FrameworkPass, which replaces the factories of session handlers.
         $container->addCompilerPass(new SessionPass(), PassConfig::TYPE_BEFORE_OPTIMIZATION, 1);
         $container->addCompilerPass(new FrameworkPass());
+        // Must run after CachePoolPass, which gives each chained pool its own adapter definitions.
+        $container->addCompilerPass(new NonEvictablePoolsPass());
     }
 }

@@ -26,7 +26,7 @@ final class ThrowsTagsTest extends TestCase
         'SessionRegistry' => ['__construct'],
         'StampedeProtection' => ['__construct'],
         'StatusCommand' => ['__construct'],
-        'TagAwarePoolsPass' => ['process'],
+        'TagAwarePoolsPass' => ['process', 'resolveClass'],
     ];
 
     public function testPublicMethodsDocumentExceptions(): void

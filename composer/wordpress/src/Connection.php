@@ -27,8 +27,11 @@ final class Connection
     private ?string $error = null;
     private bool $hasLogged = false;
 
-    /** @param \Closure(): TransportInterface $connect */
-    public function __construct(private readonly \Closure $connect)
+    /**
+     * @param \Closure(): TransportInterface $connect
+     * @param bool $evictable whether a full daemon may evict what is written
+     */
+    public function __construct(private readonly \Closure $connect, private readonly bool $evictable = true)
     {
     }
 
@@ -74,7 +77,7 @@ final class Connection
         }
         $this->roundTrips++;
         try {
-            $responses = $this->transport()->pipeline($calls);
+            $responses = (new Bucket($this->transport(), '', $this->evictable))->pipeline($calls);
         } catch (TooLargeException $e) { // one call is too large; nothing was sent
             return array_map(
                 fn (array $call) => count($calls) === 1 ? $e : $this->send([$call])[0] ?? $e,

@@ -10,8 +10,8 @@ namespace Coatcheck\WordPress;
  * Every key is prefixed with its group's generation, so assigning a new generation flushes the
  * group in constant time. Keyspace then deletes the unreachable entries.
  *
- * Generations are random and never reused. If this record is itself evicted, every key in the
- * keyspace becomes a miss; flushed entries are never resurrected.
+ * Generations are random and never reused. If this record is lost, every key in the keyspace becomes
+ * a miss, so it is not marked as evictable; flushed entries are never resurrected.
  */
 final class Generations
 {

@@ -141,7 +141,7 @@ final class Keyspace
             if ($next === null) {
                 return $this->flush();
             }
-            $params = ['value' => $next->raw, 'ifeq' => $this->generations->raw];
+            $params = ['value' => $next->raw, 'ifeq' => $this->generations->raw, 'evictable' => false];
             $request = $this->buildRequest('kv.set', self::GENERATIONS_KEY, $params);
             if (($this->connection->send([$request])[0] ?? null) === true) {
                 $this->generations = $next;
@@ -251,7 +251,7 @@ final class Keyspace
     private function createGenerations(string $marker): ?Generations
     {
         $new = Generations::create($marker);
-        $params = ['value' => $new->raw, 'get' => true, 'nx' => true];
+        $params = ['value' => $new->raw, 'get' => true, 'nx' => true, 'evictable' => false];
         $response = $this->connection->send([$this->buildRequest('kv.set', self::GENERATIONS_KEY, $params)])[0] ?? null;
         if (!is_array($response)) {
             return null;

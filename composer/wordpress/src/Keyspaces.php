@@ -25,7 +25,7 @@ final class Keyspaces
     public static function fromSettings(Settings $settings): self
     {
         return new self(
-            new Connection(static fn () => $settings->client()->getTransport()),
+            new Connection(static fn () => $settings->client()->getTransport(), $settings->evictable),
             new MissedWrites(),
             $settings->prefix,
         );

@@ -20,12 +20,14 @@ final class Settings
      * @param string $prefix the bucket name prefix
      * @param list<string> $ignoredGroups groups to treat as non-persistent
      * @param int $maxLifetimeSeconds the maximum TTL; 0 for no limit
+     * @param bool $evictable whether a full daemon may evict the entries
      */
     public function __construct(
         public readonly string $dsn,
         public readonly string $prefix,
         public readonly array $ignoredGroups = [],
         public readonly int $maxLifetimeSeconds = 0,
+        public readonly bool $evictable = true,
     ) {
     }
 
@@ -38,6 +40,7 @@ final class Settings
             'wordpress:' . substr(hash('sha256', $customPrefix !== '' ? $customPrefix : implode("\0", $database)), 0, 16),
             array_values((array) (defined('COATCHECK_IGNORED_GROUPS') ? constant('COATCHECK_IGNORED_GROUPS') : [])),
             max(0, (int) self::constant('COATCHECK_MAX_LIFETIME')),
+            !defined('COATCHECK_EVICTABLE') || constant('COATCHECK_EVICTABLE'),
         );
     }
 

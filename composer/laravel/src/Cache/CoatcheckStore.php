@@ -17,6 +17,7 @@ use Illuminate\Contracts\Cache\LockProvider;
  *
  * - Each prefix has its own bucket, so flush() does not affect other applications.
  * - Locks are stored separately from values and are never flushed with them or evicted.
+ * - A full daemon evicts what put() and forever() wrote, but not what add() and increment() did.
  * - Integers are stored in decimal, so put(), increment() and get() interoperate.
  * - Connection errors throw; they are never reported as cache misses.
  */
@@ -28,17 +29,20 @@ final class CoatcheckStore extends TaggableStore implements LockProvider, Flushe
     private readonly Serializer $serializer;
     private string $prefix;
     private KeyValueInterface $values;
+    private KeyValueInterface $evictableValues;
 
     /** @internal */
     public KeyValueInterface $tagIds;
 
     /**
      * @param bool|list<class-string> $allowedClasses the allowed_classes option of unserialize()
+     * @param bool $evictable false for a store whose values are state rather than cache entries
      */
     public function __construct(
         private readonly ClientInterface $client,
         string $prefix = '',
         bool|array $allowedClasses = true,
+        public readonly bool $evictable = true,
     ) {
         $this->serializer = new Serializer($allowedClasses);
         $this->setPrefix($prefix);
@@ -88,7 +92,8 @@ final class CoatcheckStore extends TaggableStore implements LockProvider, Flushe
      */
     public function put($key, $value, $seconds)
     {
-        return $this->values->set(Arguments::toKey($key), $this->serialize($value), Arguments::toTtlSeconds($seconds));
+        $key = Arguments::toKey($key);
+        return $this->selectWriter($key)->set($key, $this->serialize($value), Arguments::toTtlSeconds($seconds));
     }
 
     /**
@@ -105,7 +110,7 @@ final class CoatcheckStore extends TaggableStore implements LockProvider, Flushe
         foreach ($values as $key => $value) {
             $stored[Arguments::toKey($key)] = $this->serialize($value);
         }
-        return $this->values->mset($stored, Arguments::toTtlSeconds($seconds));
+        return $this->evictableValues->mset($stored, Arguments::toTtlSeconds($seconds));
     }
 
     /**
@@ -153,7 +158,8 @@ final class CoatcheckStore extends TaggableStore implements LockProvider, Flushe
     /** @throws CoatcheckException if the request fails */
     public function forever($key, $value)
     {
-        return $this->values->set(Arguments::toKey($key), $this->serialize($value));
+        $key = Arguments::toKey($key);
+        return $this->selectWriter($key)->set($key, $this->serialize($value));
     }
 
     /**
@@ -252,7 +258,8 @@ final class CoatcheckStore extends TaggableStore implements LockProvider, Flushe
     {
         $this->prefix = (string) $prefix;
         $this->values = $this->client->bucket($this->valuesBucket());
-        $this->tagIds = $this->client->bucket($this->tagsBucket());
+        $this->evictableValues = $this->values->withEvictableWrites($this->evictable);
+        $this->tagIds = $this->client->bucket($this->tagsBucket())->withEvictableWrites($this->evictable);
     }
 
     public function client(): ClientInterface
@@ -280,6 +287,16 @@ final class CoatcheckStore extends TaggableStore implements LockProvider, Flushe
     public function serialize(mixed $value): string
     {
         return $this->serializer->serialize($value);
+    }
+
+    /**
+     * Laravel keeps its own state in the default store, under "illuminate:": maintenance mode, and the
+     * signals that restart or pause queues and the scheduler. Only the keys of flexible() are cache.
+     */
+    private function selectWriter(string $key): KeyValueInterface
+    {
+        $isFrameworkState = \str_starts_with($key, 'illuminate:') && !\str_starts_with($key, 'illuminate:cache:');
+        return $isFrameworkState ? $this->values : $this->evictableValues;
     }
 
     /** Treats a value that cannot be unserialized as a cache miss. */

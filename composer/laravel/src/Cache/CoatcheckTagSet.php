@@ -10,7 +10,7 @@ use Illuminate\Cache\TagSet;
  * Maps tag names to random IDs. The key of a tagged value includes the IDs of its tags, so deleting
  * or evicting an ID invalidates those values immediately. A flush then deletes them to free memory.
  *
- * Only writes create IDs. An ID is never modified, so that it stays in the near cache.
+ * Only writes create IDs. Writing a cache entry never modifies an ID, so it stays in the near cache.
  */
 final class CoatcheckTagSet extends TagSet
 {
@@ -63,6 +63,22 @@ final class CoatcheckTagSet extends TagSet
     public function buildLookupCalls(): array
     {
         return $this->keys === [] ? [] : [['kv.mget', ['bucket' => $this->values->tagsBucket(), 'keys' => $this->keys]]];
+    }
+
+    /**
+     * Builds the calls that make the IDs non-evictable, unless their tags have been flushed.
+     *
+     * @param list<string> $ids as returned by findOrCreateIds()
+     * @return list<array{string, array<string, mixed>}>
+     */
+    public function buildRetainCalls(array $ids): array
+    {
+        $bucket = $this->values->tagsBucket();
+        return array_map(
+            static fn (string $key, string $id) => ['kv.set', ['bucket' => $bucket, 'key' => $key, 'value' => $id, 'ifeq' => $id]],
+            $this->keys,
+            $ids,
+        );
     }
 
     /**

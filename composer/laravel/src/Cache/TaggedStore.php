@@ -66,7 +66,7 @@ final class TaggedStore implements Store, FlushesLocks
     public function add($key, $value, $seconds)
     {
         $add = fn (string $itemKey) => $this->store->add($itemKey, $value, $seconds);
-        return $this->updateItem($key, $add, Arguments::toTtlParams($seconds));
+        return $this->updateItem($key, $add, Arguments::toTtlParams($seconds), writesState: true);
     }
 
     /**
@@ -76,7 +76,8 @@ final class TaggedStore implements Store, FlushesLocks
     public function increment($key, $value = 1)
     {
         // An existing counter retains its TTL, and so must its index entries.
-        return $this->updateItem($key, fn (string $itemKey) => $this->store->increment($itemKey, $value), ['nx' => true]);
+        $increment = fn (string $itemKey) => $this->store->increment($itemKey, $value);
+        return $this->updateItem($key, $increment, ['keepttl' => true], writesState: true);
     }
 
     /**
@@ -92,7 +93,8 @@ final class TaggedStore implements Store, FlushesLocks
     public function touch($key, $seconds)
     {
         $touch = fn (string $itemKey) => $this->store->touch($itemKey, $seconds);
-        return $this->tags->findIds() !== null && $this->updateItem($key, $touch, Arguments::toTtlParams($seconds));
+        $indexOptions = Arguments::toTtlParams($seconds) + ['evictable' => $this->store->evictable];
+        return $this->tags->findIds() !== null && $this->updateItem($key, $touch, $indexOptions, writesState: false);
     }
 
     /** @throws \Coatcheck\Exception if the request fails */
@@ -147,14 +149,15 @@ final class TaggedStore implements Store, FlushesLocks
     private function writeItems(array $values, array $ttl): bool
     {
         $ids = $this->tags->findOrCreateIds();
+        $options = $ttl + ['evictable' => $this->store->evictable];
         $calls = [];
         $itemKeys = [];
         foreach ($values as $key => $value) {
             $itemKey = Arguments::toKey(TagIndex::itemKey($ids, $key));
             $itemKeys[] = $itemKey;
             $params = ['key' => $itemKey, 'value' => $this->store->serialize($value)];
-            $calls[] = ['kv.set', ['bucket' => $this->store->valuesBucket()] + $params + $ttl];
-            array_push($calls, ...TagIndex::buildInsertCalls($itemKey, $ttl));
+            $calls[] = ['kv.set', ['bucket' => $this->store->valuesBucket()] + $params + $options];
+            array_push($calls, ...TagIndex::buildInsertCalls($itemKey, $options));
         }
         $this->finishWrite($calls, $itemKeys, $ids);
         return true;
@@ -165,8 +168,9 @@ final class TaggedStore implements Store, FlushesLocks
      * deleted that value already, so the operation is then undone and repeated with the new IDs.
      *
      * @param array<string, mixed> $indexOptions see TagIndex::buildInsertCalls()
+     * @param bool $writesState whether the value cannot be evicted; its tag IDs then must not be either
      */
-    private function updateItem(string $key, \Closure $operation, array $indexOptions): mixed
+    private function updateItem(string $key, \Closure $operation, array $indexOptions, bool $writesState): mixed
     {
         do {
             $ids = $this->tags->findOrCreateIds();
@@ -175,7 +179,11 @@ final class TaggedStore implements Store, FlushesLocks
             if ($result === false) {
                 return false;
             }
-        } while (!$this->finishWrite(TagIndex::buildInsertCalls($itemKey, $indexOptions), [$itemKey], $ids));
+            $calls = TagIndex::buildInsertCalls($itemKey, $indexOptions);
+            if ($writesState && $this->store->evictable) {
+                array_push($calls, ...$this->tags->buildRetainCalls($ids));
+            }
+        } while (!$this->finishWrite($calls, [$itemKey], $ids));
         return $result;
     }
 

@@ -25,6 +25,7 @@ final class CoatcheckAdapter extends AbstractAdapter implements PruneableInterfa
     /**
      * @param int $defaultLifetime in seconds, for items without a lifetime; 0 for no expiry
      * @param string $bucket the prefix of this adapter's bucket names
+     * @param bool $evictable false for a pool whose items are state, which a full daemon must not evict
      *
      * @throws \Psr\Cache\InvalidArgumentException if the namespace contains reserved characters
      */
@@ -34,8 +35,9 @@ final class CoatcheckAdapter extends AbstractAdapter implements PruneableInterfa
         int $defaultLifetime = 0,
         ?MarshallerInterface $marshaller = null,
         string $bucket = self::DEFAULT_BUCKET,
+        bool $evictable = true,
     ) {
         parent::__construct($namespace, $defaultLifetime);
-        $this->init($client, $bucket, $namespace, $marshaller);
+        $this->init($client, $bucket, $namespace, $marshaller, $evictable);
     }
 }

@@ -56,12 +56,17 @@ trait CoatcheckAdapterTrait
     }
 
     /** @return string the name of the pool's bucket */
-    private function init(ClientInterface $client, string $bucket, string $namespace, ?MarshallerInterface $marshaller): string
-    {
+    private function init(
+        ClientInterface $client,
+        string $bucket,
+        string $namespace,
+        ?MarshallerInterface $marshaller,
+        bool $evictable,
+    ): string {
         // The namespace "a:b" is the sub-namespace "b" of "a", so they share a bucket.
         [$root] = explode(':', $namespace);
         $name = $root === '' ? $bucket : "$bucket:" . (strlen($root) > 128 ? hash('sha256', $root) : $root);
-        $this->items = $client->bucket($name);
+        $this->items = $client->bucket($name)->withEvictableWrites($evictable);
         $this->namespacePrefix = $root === '' ? '' : "$root:";
         $this->marshaller = $marshaller ?? new DefaultMarshaller();
         $this->hasDefaultMarshaller = $this->marshaller::class === DefaultMarshaller::class;

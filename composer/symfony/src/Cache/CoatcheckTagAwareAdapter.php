@@ -41,6 +41,7 @@ final class CoatcheckTagAwareAdapter extends AbstractTagAwareAdapter implements 
      * @param int $defaultLifetime in seconds, for items without a lifetime; 0 for $maxLifetime
      * @param string $bucket the prefix of this adapter's bucket names
      * @param int $maxLifetime in seconds
+     * @param bool $evictable false for a pool whose items are state, which a full daemon must not evict
      *
      * @throws \Psr\Cache\InvalidArgumentException if the namespace contains reserved characters
      */
@@ -51,11 +52,12 @@ final class CoatcheckTagAwareAdapter extends AbstractTagAwareAdapter implements 
         ?MarshallerInterface $marshaller = null,
         string $bucket = CoatcheckAdapter::DEFAULT_BUCKET,
         private readonly int $maxLifetime = self::DEFAULT_MAX_LIFETIME,
+        bool $evictable = true,
     ) {
         parent::__construct($poolNamespace, $defaultLifetime);
-        $itemsBucket = $this->init($client, $bucket, $poolNamespace, $marshaller);
+        $itemsBucket = $this->init($client, $bucket, $poolNamespace, $marshaller, $evictable);
         // "@" is not allowed in namespaces, so this name cannot collide with another pool.
-        $this->tags = $client->bucket("$itemsBucket@tags");
+        $this->tags = $client->bucket("$itemsBucket@tags")->withEvictableWrites($evictable);
     }
 
     protected function doFetch(array $ids): array

@@ -52,6 +52,7 @@ final class CoatcheckExtension extends Extension
         $container->setAlias(ClientInterface::class, 'coatcheck.client');
         $container->setAlias(Client::class, 'coatcheck.client');
         $container->setParameter('coatcheck.session.options', $config['session']);
+        $container->setParameter('coatcheck.cache.non_evictable_pools', $config['cache']['non_evictable_pools']);
         $container->register('coatcheck.request_resetter', RequestResetter::class)
             ->setPublic(true)->addTag('kernel.reset', ['method' => 'reset']);
         if (class_exists(Command::class)) {

@@ -35,6 +35,9 @@ final class Configuration implements ConfigurationInterface
         $section->children()->integerNode('max_lifetime')
             ->info('Maximum lifetime of an item in a tag-aware pool, in seconds.')
             ->defaultValue(CoatcheckTagAwareAdapter::DEFAULT_MAX_LIFETIME)->min(1);
+        $section->children()->arrayNode('non_evictable_pools')
+            ->info("Pools whose items a full daemon must not evict, in addition to Symfony's own pools of state.")
+            ->scalarPrototype();
         return $section;
     }
 

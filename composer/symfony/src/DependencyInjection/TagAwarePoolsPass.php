@@ -42,7 +42,8 @@ final class TagAwarePoolsPass implements CompilerPassInterface
         }
     }
 
-    private static function resolveClass(Definition $pool, ContainerBuilder $container): ?string
+    /** Returns the class of a pool, which it may inherit from its adapter. */
+    public static function resolveClass(Definition $pool, ContainerBuilder $container): ?string
     {
         while ($pool instanceof ChildDefinition && $pool->getClass() === null) {
             $pool = $container->findDefinition($pool->getParent());

@@ -31,7 +31,7 @@ server:
   config: |
     [memory]
     limit = "512MiB"
-  # If you change memory.limit, scale the memory here with it: the process needs more than its data.
+  # If you change memory.limit, allow at least twice that plus 128MiB here.
   resources:
     requests:
       cpu: 500m

@@ -86,7 +86,7 @@ func newGCPolicy(storeLimit int64, cluster config.Cluster) gcPolicy {
 	case cluster.IsAgent():
 		p.baseHeadroom = minBaseHeadroom
 	case storeLimit != 0:
-		p.baseHeadroom = min(max(storeLimit/4, minBaseHeadroom), maxBaseHeadroom)
+		p.baseHeadroom = min(max(storeLimit/8, minBaseHeadroom), maxBaseHeadroom)
 	}
 	return p
 }
@@ -100,7 +100,7 @@ func (p gcPolicy) percent(h heapUsage) int {
 	return max(p.minPercent, int(100*p.headroom(h)/max(h.live+h.roots, runtimeMinHeap)))
 }
 
-// softLimit keeps the process below twice the store's limit. It yields to memory that is in use,
+// softLimit keeps the heap below twice the store's limit. It yields to memory that is in use,
 // because the collector would otherwise run continuously and free nothing.
 func (p gcPolicy) softLimit(h heapUsage) int64 {
 	if p.storeLimit == 0 || p.storeLimit > math.MaxInt64/2 {

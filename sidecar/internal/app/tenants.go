@@ -36,8 +36,29 @@ func newTenants(cfg config.Config) *tenant.Set {
 func tenantLimits(cfg config.Config, t config.Tenant) tenant.Limits {
 	return tenant.Limits{
 		UIDs: t.AllowedUIDs, Connections: t.Connections, Rate: t.RequestsPerSecond, Waiters: t.Waiters,
-		InputBuffer: int64(cfg.Limits.InputBuffer), OutputBuffer: int64(cfg.Limits.OutputBuffer),
+		InputBuffer: resolveBufferLimit(cfg, cfg.Limits.InputBuffer), OutputBuffer: resolveBufferLimit(cfg, cfg.Limits.OutputBuffer),
 	}
+}
+
+// resolveBufferLimit returns the size of an input or output buffer quota, in bytes.
+func resolveBufferLimit(cfg config.Config, setting config.AutoSize) int64 {
+	if setting != config.Auto {
+		return int64(setting)
+	}
+	const (
+		maxShare = 256 * config.MiB
+		// A message may take half of the remaining quota, so the largest needs some slack.
+		slack = 4 * config.MiB
+	)
+	share := maxShare
+	if cfg.Memory.Limit > 0 {
+		share = min(config.Size(cfg.Memory.Limit)/8, maxShare)
+	}
+	largestMessage := cfg.Limits.MaxFrame
+	if len(cfg.RedisEndpoints()) > 0 {
+		largestMessage = max(largestMessage, cfg.Redis.MaxReply)
+	}
+	return int64(max(share, 2*largestMessage+slack))
 }
 
 // warnIfMemoryOvercommitted warns if one tenant's sessions could starve the others of memory.

@@ -228,21 +228,24 @@ type Limits struct {
 	// limit (ulimit -n) must be higher than this value, or twice as high with a Redis endpoint.
 	Connections int `key:"connections" default:"10000" min:"1" max:"1000000"`
 
-	// InputBuffer is the per-tenant memory limit for pending requests, across both protocols. At
-	// the limit, clients that send more partial input are disconnected and requests that would
-	// block are rejected. It must be at least max_frame. It covers:
+	// InputBuffer is the per-tenant memory limit for pending requests, across both protocols. A PHP
+	// request over 64 KiB may reserve at most half of the remaining space; otherwise it waits a few
+	// seconds. At the limit, clients that send more partial input are disconnected and requests that
+	// would block are rejected. It must be at least twice max_frame. auto is as for output_buffer.
+	// It covers:
 	//   - partially received requests, beyond the first 4 KiB per connection.
 	//   - commands queued between MULTI and EXEC.
 	//   - blocked requests, at twice the length of the key or lock name, plus 8 KiB if the
 	//     connection has other requests pending.
-	InputBuffer Size `key:"input_buffer" default:"256MiB" min:"1MiB" max:"65536MiB"`
+	InputBuffer AutoSize `key:"input_buffer" default:"auto" min:"1MiB" max:"65536MiB"`
 
 	// OutputBuffer is the per-tenant memory limit for responses that clients have not yet read,
 	// across both protocols. A response over 64 KiB may reserve at most half of the remaining
 	// space; otherwise it waits a few seconds and is then rejected. Clients that do not read a
 	// response within 10 seconds are disconnected. It must be at least twice max_frame and twice
-	// redis.max_reply.
-	OutputBuffer Size `key:"output_buffer" default:"256MiB" min:"1MiB" max:"65536MiB"`
+	// redis.max_reply. auto is an eighth of memory.limit up to 256MiB, but at least 4MiB more than
+	// that minimum.
+	OutputBuffer AutoSize `key:"output_buffer" default:"auto" min:"1MiB" max:"65536MiB"`
 
 	// MessageTimeout is the time allowed for the handshake, and for the rest of a request to arrive
 	// after its first byte. Redis commands get an extra second per MiB. Slower clients are

@@ -233,7 +233,7 @@ func TestLoad_InvalidFile(t *testing.T) {
 		"[tenants." + stringOfLength(65) + "]":                 {"invalid tenant name"},
 		"[tenants.a.b]\nsocket = '/run/a'":                     {":1: unknown key tenants.a.b"},
 		"tenants = 5":                                          {`:1: unknown key tenants = "5"`},
-		"limits.input_buffer = '1MiB'":                         {":1: limits.input_buffer", "at least limits.max_frame"},
+		"limits.input_buffer = '1MiB'":                         {":1: limits.input_buffer", "twice limits.max_frame"},
 		"limits.output_buffer = '1MiB'":                        {":1: limits.output_buffer", "twice limits.max_frame"},
 		"resp = '127.0.0.1:1'\nlimits.output_buffer = '32MiB'": {":2: limits.output_buffer", "twice redis.max_reply"},
 	} {

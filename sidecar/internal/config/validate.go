@@ -138,10 +138,11 @@ func (c *Config) socketRules() (all []rule) {
 // crossFieldRules returns the constraints between settings. They assume that each setting is valid
 // on its own.
 func (c *Config) crossFieldRules() []rule {
+	holdsTwo := func(buffer AutoSize, message Size) bool { return buffer == Auto || Size(buffer) >= 2*message }
 	return append(slices.Concat(c.socketRules(), c.clusterRules(), c.redisAccessRules()), []rule{
-		{"limits.input_buffer", c.Limits.InputBuffer < c.Limits.MaxFrame, "must be at least limits.max_frame"},
-		{"limits.output_buffer", c.Limits.OutputBuffer < 2*c.Limits.MaxFrame, "must be at least twice limits.max_frame"},
-		{"limits.output_buffer", len(c.RedisEndpoints()) > 0 && c.Limits.OutputBuffer < 2*c.Redis.MaxReply, "must be at least twice redis.max_reply"},
+		{"limits.input_buffer", !holdsTwo(c.Limits.InputBuffer, c.Limits.MaxFrame), "must be at least twice limits.max_frame"},
+		{"limits.output_buffer", !holdsTwo(c.Limits.OutputBuffer, c.Limits.MaxFrame), "must be at least twice limits.max_frame"},
+		{"limits.output_buffer", len(c.RedisEndpoints()) > 0 && !holdsTwo(c.Limits.OutputBuffer, c.Redis.MaxReply), "must be at least twice redis.max_reply"},
 	}...)
 }
 

@@ -355,8 +355,8 @@ func TestFullDisk_BoundsBufferedLockRecords(t *testing.T) {
 		session(command.OpSessionRelease, token)
 		j.Commit()
 	}
-	if len(j.pending) > 2*maxRetainedBuffer || j.omittedRecords == 0 {
-		t.Errorf("%d bytes are pending, %d records were omitted", len(j.pending), j.omittedRecords)
+	if j.pending.size > 2*maxRetainedBuffer || j.omittedRecords == 0 {
+		t.Errorf("%d bytes are pending, %d records were omitted", j.pending.size, j.omittedRecords)
 	}
 	f.set(nil, nil)
 	tickUntilWritable(t, j)
@@ -456,8 +456,8 @@ func TestReplay_LargeRecords(t *testing.T) {
 		if !bytes.Equal(r.Response.Value, data) || get(s, "after") != "1" {
 			t.Errorf("%s: replayed session has %d bytes", name, len(r.Response.Value))
 		}
-		if cap(j.pending)+cap(j.spare)+cap(j.seg.frames) > 3*maxRetainedBuffer {
-			t.Errorf("%s: buffers of %d, %d and %d bytes were retained", name, cap(j.pending), cap(j.spare), cap(j.seg.frames))
+		if cap(j.pending.last)+cap(j.spare)+cap(j.seg.frames) > 3*maxRetainedBuffer {
+			t.Errorf("%s: buffers of %d, %d and %d bytes were retained", name, cap(j.pending.last), cap(j.spare), cap(j.seg.frames))
 		}
 		crash(j)
 	}

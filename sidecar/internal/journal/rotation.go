@@ -87,7 +87,7 @@ func (w *writer) captureCutoff() cutoff {
 		omittedRecords: w.omittedRecords,
 	}
 	if w.retriesPaused && w.failure != nil {
-		cut.pendingBytes = len(w.pending)
+		cut.pendingBytes = w.pending.size
 	}
 	return cut
 }
@@ -121,7 +121,7 @@ func (w *writer) resumeAfter(cut cutoff) {
 	if w.poisoned >= cut.number {
 		return
 	}
-	w.pending = w.pending[cut.pendingBytes:]
+	w.pending.discard(cut.pendingBytes)
 	w.committedBytes += uint64(cut.pendingBytes)
 	w.poisoned = 0
 	w.clearFailure()

@@ -66,15 +66,20 @@ func (s *segment) isCreated() bool { return s.file != nil }
 
 // append writes length-prefixed records and returns the number of bytes added to the file. On
 // error, the valid prefix includes none of them.
-func (s *segment) append(records []byte, sync bool) (int, error) {
+func (s *segment) append(records recordQueue, sync bool) (int, error) {
 	if err := s.truncateTail(); err != nil {
 		return 0, err
 	}
 	var count uint64
-	s.frames, count = s.codec.appendRecords(s.frames[:0], records)
-	written := len(s.frames)
-	if err := s.write(s.frames); err != nil {
-		return 0, err
+	written := 0
+	for chunk := range records.chunks() {
+		var n uint64
+		s.frames, n = s.codec.appendRecords(s.frames[:0], chunk)
+		if err := s.write(s.frames); err != nil { // rolls back the earlier chunks too
+			return 0, err
+		}
+		count += n
+		written += len(s.frames)
 	}
 	if cap(s.frames) > maxRetainedBuffer {
 		s.frames = nil

@@ -23,13 +23,13 @@ type writer struct {
 	// mu guards the fields of this block and the next.
 	mu             sync.Mutex
 	writeDone      sync.Cond // signaled when writing becomes false
-	pending        []byte    // length-prefixed records waiting to be written
-	spare          []byte    // swapped with pending on each write
-	appendedBytes  uint64    // total bytes ever added to pending
-	committedBytes uint64    // prefix of appendedBytes that satisfies the fsync policy
-	writing        bool      // a goroutine is using seg without holding mu
-	segmentBytes   int64     // in the segments that follow the last snapshot
-	spaceCheckAt   int64     // see onGrowth
+	pending        recordQueue
+	spare          []byte // the buffer of the previous write, for reuse
+	appendedBytes  uint64 // total bytes ever added to pending
+	committedBytes uint64 // prefix of appendedBytes that satisfies the fsync policy
+	writing        bool   // a goroutine is using seg without holding mu
+	segmentBytes   int64  // in the segments that follow the last snapshot
+	spaceCheckAt   int64  // see onGrowth
 
 	failure error // nil while the journal is writable
 	// poisoned is the number of a segment whose fsync failed, or zero. The journal stays
@@ -71,7 +71,7 @@ func (w *writer) startWrites() {
 	w.failure = nil
 	w.failed.Store(false)
 	w.cfg.Metrics.writable.Set(1)
-	if len(w.pending) > 0 || !w.seg.isCreated() {
+	if w.pending.size > 0 || !w.seg.isCreated() {
 		w.writeLocked() // records and logs any failure
 	}
 }
@@ -99,14 +99,12 @@ func (w *writer) Append(record []byte) {
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.failure != nil && len(w.pending) > maxRetainedBuffer && store.IsTransient(record) {
+	if w.failure != nil && w.pending.size > maxRetainedBuffer && store.IsTransient(record) {
 		// Sessions can still be locked on a full disk, which must not exhaust memory.
 		w.omittedRecords++
 		return
 	}
-	before := len(w.pending)
-	w.pending = appendLengthPrefixed(w.pending, record)
-	w.appendedBytes += uint64(len(w.pending) - before)
+	w.appendedBytes += uint64(w.pending.add(record))
 }
 
 // Ready returns nil if the journal is writable. Otherwise it returns an error wrapping
@@ -183,7 +181,7 @@ func (w *writer) Sync() error {
 // writeLocked writes the pending records. The caller holds mu, which is released during the I/O.
 func (w *writer) writeLocked() {
 	records := w.pending
-	w.pending, w.spare = w.spare[:0], nil
+	w.pending, w.spare = recordQueue{last: w.spare[:0]}, nil
 	w.writing = true
 	w.mu.Unlock()
 	n, err := w.appendToSegment(records)
@@ -191,13 +189,13 @@ func (w *writer) writeLocked() {
 	w.writing = false
 	if err != nil {
 		// Requeue the records ahead of any that were appended in the meantime.
-		w.pending = append(records, w.pending...)
+		w.pending.prepend(records)
 		w.markFailed(err, w.seg)
 	} else {
-		w.committedBytes += uint64(len(records))
+		w.committedBytes += uint64(records.size)
 		w.segmentBytes += int64(n)
-		if cap(records) <= maxRetainedBuffer {
-			w.spare = records
+		if cap(records.last) <= maxRetainedBuffer {
+			w.spare = records.last
 		}
 		w.unsynced.Store(w.cfg.Fsync == EverySec)
 		w.clearFailure()
@@ -209,7 +207,7 @@ func (w *writer) writeLocked() {
 }
 
 // appendToSegment writes to the active segment, creating it first if that was deferred.
-func (w *writer) appendToSegment(records []byte) (int, error) {
+func (w *writer) appendToSegment(records recordQueue) (int, error) {
 	if err := w.activateSegment(); err != nil {
 		return 0, err
 	}
@@ -247,7 +245,7 @@ func (w *writer) clearFailure() {
 func (w *writer) writePending() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	needsWrite := len(w.pending) > 0 || !w.seg.isCreated()
+	needsWrite := w.pending.size > 0 || !w.seg.isCreated()
 	if needsWrite && !w.writing && w.poisoned == 0 && !w.retriesPaused {
 		w.writeLocked()
 	}
@@ -325,7 +323,7 @@ func (w *writer) status() writerStatus {
 	defer w.mu.Unlock()
 	return writerStatus{
 		segmentBytes:      w.segmentBytes,
-		pendingBytes:      int64(len(w.pending)),
+		pendingBytes:      int64(w.pending.size),
 		failure:           w.failure,
 		isPoisoned:        w.poisoned != 0,
 		hasOmittedRecords: w.omittedRecords > 0,

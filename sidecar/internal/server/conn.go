@@ -60,6 +60,8 @@ type Conn struct {
 	readErr      error                 // result of readOnce
 	in           []byte                // unconsumed input; starts at a request boundary
 	pooled       *buffers              // nil while idle
+	expected     int                   // size of the partial request, or 0 if unknown
+	reserved     int                   // size of the partial request once its quota is reserved, or 0
 	retained     int                   // request bytes that the protocol stores outside in
 	charged      int                   // bytes acquired from the input buffer quota
 	readDeadline time.Time             // cached to skip redundant updates
@@ -126,6 +128,9 @@ func (c *Conn) Run() {
 
 // readInput blocks until it has read more input. It returns io.EOF if the connection is closed.
 func (c *Conn) readInput() error {
+	if err := c.reserveExpectedInput(); err != nil {
+		return err
+	}
 	err := c.raw.Read(c.tryRead)
 	for errors.Is(err, os.ErrDeadlineExceeded) && c.draining.Load() {
 		// startDrain expired the deadline only to wake this goroutine.
@@ -184,7 +189,27 @@ func (c *Conn) readAhead(fd uintptr) {
 	}
 }
 
-// growInput ensures that the input buffer has spare capacity, doubling it when full.
+// ExpectInput declares the total size of the partial request at the end of the input, in bytes. The
+// protocol may call it from Serve.
+func (c *Conn) ExpectInput(size int) { c.expected = size }
+
+// reserveExpectedInput reserves the quota for a large request. It waits for all of it at
+// once, so a burst of such requests queues in the sockets, and those being read cannot deadlock.
+func (c *Conn) reserveExpectedInput() error {
+	if c.reserved > 0 || c.expected <= max(cap(c.in), FlushSize) || c.Tenant == nil {
+		return nil
+	}
+	shortfall := c.expected - initialBufferSize + c.retained - c.charged
+	if !c.Tenant.InputBuffer.Acquire(int64(shortfall), c.server.MemoryTimeout) {
+		return ErrInputBufferFull
+	}
+	c.charged += shortfall
+	c.reserved = c.expected
+	return nil
+}
+
+// growInput ensures that the input buffer has spare capacity. It grows only as data arrives, and in
+// larger steps if the request's size is known, to leave less garbage.
 func (c *Conn) growInput() error {
 	if c.pooled == nil {
 		c.pooled = c.server.buffers.Get().(*buffers)
@@ -195,6 +220,9 @@ func (c *Conn) growInput() error {
 		return nil
 	}
 	size := max(2*len(c.in), initialBufferSize)
+	if c.reserved > 0 {
+		size = min(8*size, c.reserved)
+	}
 	if err := c.chargeInput(size - FlushSize); err != nil {
 		return err
 	}
@@ -235,7 +263,7 @@ func (c *Conn) SetRetainedInput(bytes int) error {
 // chargeInput adjusts the connection's share of the input buffer quota to bufferBytes plus the
 // retained bytes. Unauthenticated clients have no quota, so the protocol must limit them.
 func (c *Conn) chargeInput(bufferBytes int) error {
-	delta := max(0, bufferBytes) + c.retained - c.charged
+	delta := max(0, bufferBytes, c.reserved-initialBufferSize) + c.retained - c.charged
 	switch {
 	case delta == 0 || c.Tenant == nil:
 		return nil
@@ -270,6 +298,7 @@ func (c *Conn) serveInput() error {
 		remaining := copy(c.in, c.in[consumed:])
 		c.in = c.in[:remaining]
 	}
+	c.reserved = 0
 	c.PartialSince = time.Time{} // any remaining bytes start a new request
 	return err
 }

@@ -27,7 +27,7 @@ type Server struct {
 	Log *slog.Logger
 	// WriteTimeout bounds how long a write may block on a slow client.
 	WriteTimeout time.Duration
-	// MemoryTimeout bounds how long a response may wait for output buffer quota.
+	// MemoryTimeout bounds how long a large request or response may wait for buffer quota.
 	MemoryTimeout time.Duration
 	// DrainTimeout bounds how long Close waits before it closes connections forcibly.
 	DrainTimeout time.Duration

@@ -35,7 +35,7 @@ func (r *Reservation) Reserve(n int64) error {
 		return nil
 	}
 	n = max(n, r.reserved)
-	if !r.memory.tryReserve(n) && !r.memory.awaitReservation(n, r.timeout) {
+	if !r.memory.Acquire(n, r.timeout) {
 		return ErrNoMemory
 	}
 	r.reserved += n
@@ -80,8 +80,14 @@ type MemoryQuota struct {
 	released chan struct{} // closed by the next Release; guarded by mu
 }
 
+// Acquire waits until n bytes are at most half of the remaining quota, and acquires them. It returns
+// false on timeout, or immediately if n can never fit.
+func (m *MemoryQuota) Acquire(n int64, timeout time.Duration) bool {
+	return m.tryReserve(n) || m.awaitReservation(n, timeout)
+}
+
 // tryReserve acquires n bytes if that is at most half of the remaining quota, so that large
-// responses cannot starve small ones.
+// messages cannot starve small ones.
 func (m *MemoryQuota) tryReserve(n int64) bool {
 	for {
 		used := m.used.Load()

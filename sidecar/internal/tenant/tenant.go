@@ -37,7 +37,7 @@ type Tenant struct {
 	Name         string
 	Connections  Quota
 	Waiters      Quota
-	InputBuffer  Quota
+	InputBuffer  MemoryQuota
 	OutputBuffer MemoryQuota
 
 	uids       []int
@@ -81,7 +81,7 @@ func New(name string, l Limits) *Tenant {
 		Name:         name,
 		Connections:  Quota{limit: int64(l.Connections)},
 		Waiters:      Quota{limit: int64(l.Waiters)},
-		InputBuffer:  Quota{limit: l.InputBuffer},
+		InputBuffer:  MemoryQuota{Quota: Quota{limit: l.InputBuffer}},
 		OutputBuffer: MemoryQuota{Quota: Quota{limit: l.OutputBuffer}},
 		uids:         l.UIDs,
 		start:        time.Now(),

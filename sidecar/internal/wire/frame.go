@@ -36,6 +36,15 @@ func NextFrame(b []byte, limit int) (frame, rest []byte, err error) {
 	return b[HeaderSize:end], b[end:], nil
 }
 
+// FrameSize returns the size of the frame that b starts with, including its header, or 0 if the header
+// is incomplete.
+func FrameSize(b []byte) int {
+	if len(b) < HeaderSize {
+		return 0
+	}
+	return HeaderSize + int(binary.BigEndian.Uint32(b))
+}
+
 // TooLargeError reports that subject, such as "the frame", exceeds a limit in bytes.
 func TooLargeError(subject string, size, limit int) *Error {
 	return &Error{

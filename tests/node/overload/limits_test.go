@@ -147,7 +147,7 @@ func TestInputBuffer_IsLimitedPerTenant(t *testing.T) {
 			before := d.RSS()
 			conns := connect(t, d, socket, 500, func(nc net.Conn) error {
 				io.WriteString(nc, header)
-				nc.Write(chunk) // an error means that the daemon closed the connection
+				go nc.Write(chunk) // blocks while the daemon waits for quota, and fails once it gives up
 				return nil
 			})
 			harness.Eventually(t, harness.Timeout, "clients above the limit are disconnected", func() (bool, string) {

@@ -20,14 +20,14 @@ import (
 
 const lowMemorySettings = "memory.limit = '64MiB'\nlimits.input_buffer = '64MiB'\nlimits.output_buffer = '128MiB'\nresp = 'unix:DIR/resp'\n"
 
-// maxRSS is the memory bound for lowMemorySettings according to docs/guides/capacity.md.
-const maxRSS = 64<<20*4/3 + 2*(64+128)<<20 + 150<<20
+// maxRSS is the memory bound for lowMemorySettings according to docs/reference/limits.md.
+var maxRSS = memoryBudget(64<<20) + 2*(64+128)<<20
 
 // startLowMemoryDaemon starts a daemon and checks its peak RSS during cleanup. A resource limit
 // protects the machine from runaway allocation.
 func startLowMemoryDaemon(t *testing.T, extraSettings string) *harness.Daemon {
 	d := harness.StartDaemon(t, lowMemorySettings+extraSettings)
-	d.LimitMemory(maxRSS + maxRSS/2)
+	d.LimitMemory(uint64(maxRSS + maxRSS/2))
 	t.Cleanup(func() {
 		t.Logf("peak RSS: %d MiB", d.PeakRSS()>>20)
 		if peak := d.PeakRSS(); peak > maxRSS {

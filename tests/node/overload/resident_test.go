@@ -2,14 +2,15 @@ package overload
 
 import (
 	"crypto/rand"
+	"encoding/binary"
 	"fmt"
 	"net"
-	"os"
-	"strconv"
+	"sync"
 	"testing"
 	"time"
 
 	"github.com/coatcheck/coatcheck/tests/internal/harness"
+	"github.com/coatcheck/coatcheck/tools/dev/check"
 )
 
 // writePipelined sends count requests, and requires that all succeed.
@@ -48,27 +49,116 @@ func TestMemory_IsReleasedAfterExpiry(t *testing.T) {
 	t.Logf("RSS: %d MiB at the start, %d MiB at the peak, %d MiB now", before>>20, d.PeakRSS()>>20, d.RSS()>>20)
 }
 
-// Each phase replaces the cache with values of another size class, which fragments the heap.
-// It writes four times the limit, so it runs only on request: CHURN_LIMIT_MIB=256.
-func TestMemory_StaysWithinTwiceTheLimitUnderChurn(t *testing.T) {
-	setting := os.Getenv("CHURN_LIMIT_MIB")
-	if setting == "" {
-		t.Skip("set CHURN_LIMIT_MIB to run this test")
+// memoryBudget is the sizing rule of docs/guides/capacity.md.
+func memoryBudget(limit int) int64 { return int64(2*limit + 128<<20) }
+
+// fillCache replaces the cache with values of each size in turn, which fragments the heap.
+func fillCache(t *testing.T, d *harness.Daemon, limit int, sizes ...int) {
+	t.Helper()
+	for _, size := range sizes {
+		value := randomBytes(size)
+		writePipelined(t, d, limit*5/4/size, func(int) []byte {
+			return request("kv.set", "key", rand.Text(), "value", value, "evictable", true)
+		})
 	}
-	limitMiB, err := strconv.Atoi(setting)
-	harness.Must(t, err)
-	limit := limitMiB << 20
-	d := harness.StartDaemon(t, fmt.Sprintf("data = 'DIR/data'\njournal.values = true\nmemory.limit = '%dMiB'\n", limitMiB))
-	for _, size := range []int{900, 40_000, 3_000} {
-		value := make([]byte, size)
-		rand.Read(value)
-		writePipelined(t, d, limit*5/4/size, func(int) []byte { return request("kv.set", "key", rand.Text(), "value", value) })
+}
+
+// rewriteSessions reads and writes ten sessions repeatedly, from the given number of clients at once.
+func rewriteSessions(t *testing.T, d *harness.Daemon, clients, size int) {
+	t.Helper()
+	const sessions, requests = 10, 100
+	data := randomBytes(size)
+	var wg sync.WaitGroup
+	for n := range clients {
+		c := d.Dial("s")
+		wg.Go(func() {
+			for i := n; i < requests; i += clients {
+				id := fmt.Sprint("large", i%sessions)
+				opened, err := c.Call(t.Context(), "session.open", harness.Params("id", id, "token", "t"))
+				if err == nil {
+					_, err = c.Call(t.Context(), "session.commit", harness.Params("id", id, "token", "t", "release", true,
+						"fencing_token", harness.Field(t, opened, "fencing_token"), "data", data, "ttl_ms", 600_000))
+				}
+				if err != nil {
+					t.Errorf("rewrite session %s: %v", id, err)
+					return
+				}
+			}
+		})
 	}
-	running := d.PeakRSS()
-	d.Restart()
-	replaying := d.PeakRSS()
-	t.Logf("peak RSS: %d MiB under churn, %d MiB during replay", running>>20, replaying>>20)
-	if max(running, replaying) > int64(2*limit) {
-		t.Errorf("peak RSS exceeds twice the limit of %d MiB", limitMiB)
+	wg.Wait()
+}
+
+// stallClients sends all but the last byte of requests that add up to 256 MiB, and waits until the
+// daemon disconnects a client.
+func stallClients(t *testing.T, d *harness.Daemon) {
+	t.Helper()
+	const clients, size = 64, 4 << 20
+	partial := append(binary.BigEndian.AppendUint32(hello(), size), make([]byte, size-1)...)
+	conns := connect(t, d, "s", clients, func(nc net.Conn) error {
+		go nc.Write(partial) // fails if the daemon closes the connection
+		return nil
+	})
+	harness.Eventually(t, harness.Timeout, "a stalled client is disconnected", func() (bool, string) {
+		rejected := d.Metric(`coatcheck_tenant_rejections_total{reason="input_buffer",tenant="default"}`)
+		return rejected > 0, fmt.Sprint(rejected)
+	})
+	for _, nc := range conns {
+		nc.Close()
 	}
+}
+
+// checkSizingRule fills the store through node, and compares the peak RSS of all daemons with the
+// rule. Only memory.limit differs from the defaults. clients must be a divisor of ten.
+func checkSizingRule(t *testing.T, limit, clients int, node *harness.Daemon, daemons ...*harness.Daemon) {
+	requireWithinBudget := func(phase string) {
+		t.Helper()
+		for i, d := range daemons {
+			peak := d.PeakRSS()
+			t.Logf("%s: peak RSS of daemon %d is %d MiB", phase, i, peak>>20)
+			if peak > memoryBudget(limit) {
+				t.Errorf("%s: daemon %d exceeds the budget of %d MiB", phase, i, memoryBudget(limit)>>20)
+			}
+		}
+	}
+	fillCache(t, node, limit, 40_000, 3_000)
+	requireWithinBudget("full cache")
+	rewriteSessions(t, node, clients, limit/32)
+	requireWithinBudget("large sessions")
+	stallClients(t, node)
+	requireWithinBudget("stalled clients")
+	daemons[0].Kill()
+	daemons[0].Start()
+	requireWithinBudget("restart")
+}
+
+// forEachLimit runs test with a small memory limit, and in the slow suite with the default of a host
+// with 512 MiB.
+func forEachLimit(t *testing.T, test func(t *testing.T, limit int, settings string)) {
+	for _, limitMiB := range []int{16, 128} {
+		t.Run(fmt.Sprint(limitMiB, "MiB"), func(t *testing.T) {
+			if limitMiB > 16 {
+				check.Slow(t)
+			}
+			test(t, limitMiB<<20, fmt.Sprintf("memory.limit = '%dMiB'\n", limitMiB))
+		})
+	}
+}
+
+func TestMemory_FollowsTheSizingRule(t *testing.T) {
+	forEachLimit(t, func(t *testing.T, limit int, settings string) {
+		d := harness.StartDaemon(t, settings+"data = 'DIR/data'\n")
+		fillCache(t, d, limit, 900)
+		checkSizingRule(t, limit, 10, d, d)
+	})
+}
+
+func TestMemory_FollowsTheSizingRuleInACluster(t *testing.T) {
+	check.Slow(t)
+	forEachLimit(t, func(t *testing.T, limit int, settings string) {
+		cluster := harness.StartCluster(t, settings)
+		agent := cluster.StartAgent(settings)
+		// With more clients, four daemons on one busy machine exceed the request timeout.
+		checkSizingRule(t, limit, 2, agent, append(cluster.Servers, agent)...)
+	})
 }

@@ -160,6 +160,7 @@ func (c *conn) Serve(in []byte) (used int, err error) {
 		case errors.Is(err, wire.ErrIncomplete):
 			err = c.serveQueued()
 			c.resetRequest()
+			c.ExpectInput(wire.FrameSize(rest))
 			return len(in) - len(rest), err
 		case err != nil:
 			err = cmp.Or(c.serveQueued(), err)

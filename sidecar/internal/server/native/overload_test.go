@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"net"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -117,4 +118,19 @@ func TestLog_RateLimitsClientEvents(t *testing.T) {
 			t.Errorf("%s: logged %d times for %d events, want 1 to 3", line, got, n)
 		}
 	}
+}
+
+// Each request takes nearly half of the quota, so they can only be read one after the other.
+func TestLargeRequests_QueueForInputBuffer(t *testing.T) {
+	const clients, size = 8, 200 << 10
+	srv := startServer(t, func(c *Config, _ *locks.Config) {
+		c.Tenant = tenant.New("default", tenant.Limits{InputBuffer: 2*size + 1024})
+	})
+	var wg sync.WaitGroup
+	for range clients {
+		c := srv.connect()
+		wg.Go(func() { c.mustCall("kv.set", "key", "k", "value", make([]byte, size)) })
+	}
+	wg.Wait()
+	check.Eventually(t, "the quota is released", func() bool { return srv.s.cfg.Tenant.InputBuffer.Used() == 0 })
 }

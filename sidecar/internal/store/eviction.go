@@ -140,23 +140,24 @@ func (s *Store) mayEvict(shard int) bool { return s.canEvict == nil || s.canEvic
 type Excess struct {
 	Tenant string `cbor:"1,keyasint,omitempty"` // whose limit is exceeded; empty for the total limit
 	Bytes  int64  `cbor:"2,keyasint,omitempty"`
-	// RetainBytes is the memory that must remain in use. Without it, requests that were delayed or
-	// sent by several replicas would add up.
-	RetainBytes int64 `cbor:"4,keyasint,omitempty"`
+	// RetainPerShard is the average memory per shard that must remain in use. Without it, requests
+	// that were delayed or sent by several replicas would add up.
+	RetainPerShard int64 `cbor:"4,keyasint,omitempty"`
 }
 
 // headroomDivisor sizes the part of each limit that background eviction keeps free.
 const headroomDivisor = 32
 
-// Excess yields what has to be evicted to restore the headroom of each limit.
-func (s *Store) Excess() iter.Seq[Excess] {
+// Excess yields what has to be evicted to restore the headroom of each limit. shards is the
+// number of shards that the store holds, and must be positive.
+func (s *Store) Excess(shards int64) iter.Seq[Excess] {
 	return func(yield func(Excess) bool) {
 		yieldExcess := func(tenant string, u *usage) bool {
 			bytes := u.budget(noDemand).deficit() + u.limit/headroomDivisor
 			if u.limit == 0 || bytes <= 0 {
 				return true
 			}
-			return yield(Excess{Tenant: tenant, Bytes: bytes, RetainBytes: u.entryBytes() - bytes})
+			return yield(Excess{Tenant: tenant, Bytes: bytes, RetainPerShard: (u.entryBytes() - bytes) / shards})
 		}
 		for _, t := range s.tenants.Load().all {
 			if !yieldExcess(t.name, &t.usage) {
@@ -178,14 +179,40 @@ func (s *Store) Evict(excess Excess, now int64, clock command.ShardClock) {
 		}
 		sc = t.scope()
 	}
+	bytes, shards := s.measureEvictableShards(sc)
+	excessBytes := bytes - shards*excess.RetainPerShard
+	if excessBytes <= 0 {
+		return
+	}
+	// The shares follow the capacity of the server that is short of memory.
+	b := sc.usage.budget(noDemand)
+	capacity := int64(float64(b.sessions+b.values()) * float64(bytes-excessBytes) / float64(bytes))
+
 	e := &evictor{store: s, header: &command.Header{Now: now, Clock: clock}}
 	e.nextShard = int(sc.usage.evicted[command.EvictableValues].Load()) // continues the rotation
-	for e.evicted < yieldInterval && e.freedBytes < excess.Bytes && sc.usage.entryBytes() > excess.RetainBytes {
-		// The shares follow the capacity of the server that is short of memory.
-		b := sc.usage.budget(noDemand)
-		b.capacity = b.sessions + b.values() - (sc.usage.entryBytes() - excess.RetainBytes)
+	for e.evicted < yieldInterval && e.freedBytes < min(excess.Bytes, excessBytes) {
+		b = sc.usage.budget(noDemand)
+		b.capacity = capacity
 		if !e.evictOne(sc, sc.usage.surplus(b, noDemand)) {
 			return
 		}
 	}
+}
+
+// measureEvictableShards returns the number of shards from which the store may evict, and the
+// memory that the scope uses in them.
+func (s *Store) measureEvictableShards(sc scope) (bytes, shards int64) {
+	for i := range command.Shards {
+		if !s.mayEvict(i) {
+			continue
+		}
+		shards++
+		for _, t := range sc.tenants {
+			sh := &t.shards[i]
+			sh.mu.Lock()
+			bytes += sh.bytes
+			sh.mu.Unlock()
+		}
+	}
+	return bytes, shards
 }

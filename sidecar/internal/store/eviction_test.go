@@ -442,11 +442,11 @@ func TestEvict_RepeatedRequestsDoNotAddUp(t *testing.T) {
 	fx := newFloodFixture(t, Limits{Total: floodLimit})
 	fx.fillCache(floodLimit)
 	fx.flood("bot", "token")
-	requests := slices.Collect(fx.store.Excess())
+	requests := slices.Collect(fx.store.Excess(command.Shards))
 	for range 100 {
 		fx.store.Evict(requests[0], fx.now, nil)
 	}
-	if remaining := slices.Collect(fx.store.Excess()); len(remaining) != 0 {
+	if remaining := slices.Collect(fx.store.Excess(command.Shards)); len(remaining) != 0 {
 		t.Errorf("excess = %+v, want none", remaining)
 	}
 	fx.assertPercent("values", 46, 47, command.EvictableValues)

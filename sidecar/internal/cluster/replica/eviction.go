@@ -14,9 +14,9 @@ func (e *Engine) mayEvict(shard int) bool {
 // requestEvictions asks the leaders of the local replicas to evict when memory is low. Otherwise a
 // server that leads few groups could fill up with replicated entries and reject sessions.
 func (e *Engine) requestEvictions() {
-	for share := range e.cfg.Store.Excess() {
-		share.Bytes = max(1, share.Bytes/e.replicaCount())
-		share.RetainBytes /= e.replicaCount()
+	replicas := int64(max(1, e.countGroups(func(g *group) bool { return g.raft != nil })))
+	for share := range e.cfg.Store.Excess(replicas * shardsPerGroup) {
+		share.Bytes = max(1, share.Bytes/replicas)
 		for _, g := range e.allGroups() {
 			switch {
 			case g.raft == nil || g.leader == 0:
@@ -33,11 +33,5 @@ func (e *Engine) requestEvictions() {
 // leads, because the eviction order spans them all.
 func (g *group) evict(share store.Excess) {
 	e := g.engine
-	share.RetainBytes *= e.replicaCount()
 	e.cfg.Store.Evict(share, g.clock.now(e.cfg.Clock()), e.shardClock)
-}
-
-// replicaCount returns the number of local replicas, and at least 1.
-func (e *Engine) replicaCount() int64 {
-	return int64(max(1, e.countGroups(func(g *group) bool { return g.raft != nil })))
 }

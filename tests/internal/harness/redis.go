@@ -17,13 +17,16 @@ import (
 	"github.com/coatcheck/coatcheck/tools/dev/check"
 )
 
-// StartRedis starts a redis-server and returns the path of its socket.
-func StartRedis(t testing.TB) string {
+// StartRedis starts a redis-server and returns the path of its socket. options are added to its
+// command line.
+func StartRedis(t testing.TB, options ...string) string {
 	t.Helper()
 	dir := NewDir(t)
 	socket := filepath.Join(dir, "redis.sock")
-	p := StartProcess(t, filepath.Join(dir, "redis.log"), exec.Command(check.RequireProgram(t, "redis-server"), "--port", "0",
-		"--unixsocket", socket, "--save", "", "--appendonly", "no", "--dir", dir, "--databases", "65536"))
+	cmd := exec.Command(check.RequireProgram(t, "redis-server"), "--port", "0",
+		"--unixsocket", socket, "--save", "", "--appendonly", "no", "--dir", dir, "--databases", "65536")
+	cmd.Args = append(cmd.Args, options...)
+	p := StartProcess(t, filepath.Join(dir, "redis.log"), cmd)
 	Eventually(t, Timeout, "redis-server accepts connections", func() (bool, string) {
 		c, err := net.Dial("unix", socket)
 		if err != nil {

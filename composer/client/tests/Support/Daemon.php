@@ -4,6 +4,8 @@ declare(strict_types=1);
 
 namespace Coatcheck\Client\Tests\Support;
 
+use Coatcheck\Client\Client;
+
 /**
  * A daemon that a test can kill, pause and restart. Persistence requires COATCHECK_DATA.
  */
@@ -30,6 +32,28 @@ final class Daemon
         $daemon = new self($directory, $settings);
         $daemon->restart();
         return $daemon;
+    }
+
+    /** Starts a daemon whose memory overflow() exceeds several times. */
+    public static function startSmall(): self
+    {
+        return self::start(['COATCHECK_MEMORY_LIMIT' => '4MiB']);
+    }
+
+    /**
+     * Writes 16 MiB of incompressible values.
+     *
+     * @param (callable(string, string): mixed)|null $write takes a key and a value, and must not
+     *     return false; by default it writes cache entries to a bucket of their own
+     */
+    public function overflow(?callable $write = null): void
+    {
+        $write ??= Client::connect($this->socket)->bucket('overflow')->withEvictableWrites()->set(...);
+        for ($i = 0; $i < 2048; $i++) {
+            if ($write("overflow$i", random_bytes(8192)) === false) {
+                throw new \RuntimeException("write $i failed");
+            }
+        }
     }
 
     /** The socket of the daemon that the whole suite shares. */

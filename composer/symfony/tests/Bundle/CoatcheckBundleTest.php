@@ -16,6 +16,7 @@ use PHPUnit\Framework\Attributes\DataProvider;
 use PHPUnit\Framework\TestCase;
 use Symfony\Bundle\FrameworkBundle\Console\Application;
 use Symfony\Component\Cache\Adapter\TagAwareAdapter;
+use Symfony\Component\Cache\Adapter\TagAwareAdapterInterface;
 use Symfony\Component\Cache\Adapter\TraceableAdapter;
 use Symfony\Component\Cache\Adapter\TraceableTagAwareAdapter;
 use Symfony\Component\Config\Definition\Exception\InvalidConfigurationException;
@@ -60,6 +61,46 @@ final class CoatcheckBundleTest extends TestCase
             restore_exception_handler();
         }
         (new Filesystem())->remove($this->directory);
+    }
+
+    public function testOnlyPoolsOfStateSurviveAFullDaemon(): void
+    {
+        $daemon = Daemon::startSmall();
+        $kinds = [
+            'plain' => ['adapter' => 'cache.adapter.coatcheck'],
+            'tagged' => ['adapter' => 'cache.adapter.coatcheck_tag_aware', 'tags' => true],
+            'wrapped' => ['adapter' => 'cache.adapter.coatcheck', 'tags' => true],
+            'chained' => ['adapters' => ['cache.adapter.array', 'cache.adapter.coatcheck']],
+        ];
+        $pools = ['short_lived' => [], 'secondary' => []];
+        $statePools = [];
+        foreach ($kinds as $name => $pool) {
+            $pools[$name] = $pools["{$name}_state"] = $pool + ['public' => true];
+            $statePools[] = "{$name}_state";
+        }
+        $pools['cache.rate_limiter'] = ['public' => true];
+        $container = $this->boot(
+            ['dsn' => $daemon->socket, 'cache' => ['non_evictable_pools' => $statePools]],
+            ['cache' => ['app' => 'cache.adapter.coatcheck_tag_aware', 'pools' => $pools]],
+        );
+        $names = [...array_keys($kinds), ...$statePools, 'cache.rate_limiter'];
+        foreach (array_map($container->get(...), $names) as $pool) {
+            $item = $pool->getItem('key')->set(1);
+            self::assertTrue($pool->save($pool instanceof TagAwareAdapterInterface ? $item->tag('tag') : $item));
+            $pool->reset();
+        }
+        $app = $container->get('cache.app');
+        $daemon->overflow(static fn (string $key, string $value) => $app->save($app->getItem($key)->set($value)->tag($key)));
+
+        $survivors = array_filter($names, static fn (string $name) => $container->get($name)->getItem('key')->isHit());
+        self::assertSame([...$statePools, 'cache.rate_limiter'], array_values($survivors));
+        $daemon->stop();
+    }
+
+    public function testUnknownNonEvictablePoolIsRejected(): void
+    {
+        $this->expectExceptionMessage('The pool "typo" in "coatcheck.cache.non_evictable_pools" does not exist.');
+        $this->boot(['cache' => ['non_evictable_pools' => ['typo']]]);
     }
 
     public function testPoolsLocksAndClientAreWired(): void

@@ -1,0 +1,106 @@
+<?php
+
+declare(strict_types=1);
+
+namespace Coatcheck\Laravel\Tests;
+
+use Coatcheck\Client\Tests\Support\Daemon;
+use Coatcheck\Laravel\Tests\Support\LaravelTestCase;
+use Illuminate\Cache\RateLimiter;
+
+final class EvictionTest extends LaravelTestCase
+{
+    private Daemon $daemon;
+
+    protected function setUp(): void
+    {
+        parent::setUp();
+        $this->daemon = Daemon::startSmall();
+        $this->app = $this->createApplication([
+            'coatcheck.dsn' => $this->daemon->socket,
+            'cache.stores.state' => ['driver' => 'coatcheck', 'prefix' => 'state', 'evictable' => false],
+        ]);
+    }
+
+    protected function tearDown(): void
+    {
+        $this->daemon->stop();
+        parent::tearDown();
+    }
+
+    public function testCacheEntriesAreEvicted(): void
+    {
+        $cache = $this->cache();
+        $cache->put('put', 1, 600);
+        $cache->forever('forever', 1);
+        $cache->putMany(['many' => 1], 600);
+        $cache->put('illuminate:cache:flexible:created:key', 1, 600);
+        $this->daemon->overflow(static fn (string $key, string $value) => $cache->tags(["$key-tag"])->forever($key, $value));
+
+        self::assertSame([], array_filter($cache->many(['put', 'forever', 'many', 'illuminate:cache:flexible:created:key'])));
+        self::assertSame([], $this->store()->tagIds->scan('tag:overflow0-tag')[1], 'unused tag IDs must not accumulate');
+    }
+
+    public function testStateSurvives(): void
+    {
+        $cache = $this->cache();
+        $cache->add('added', 1, 600);
+        $cache->increment('counter');
+        $cache->put('initialized', 0, 600);
+        $cache->increment('initialized');
+        $cache->forever('illuminate:queue:restart', 1);
+        $cache->put('illuminate:foundation:down', 1);
+        $cache->put('illuminate:schedule:interrupt', 1, 600);
+        $this->daemon->overflow();
+
+        $keys = [
+            'added', 'counter', 'initialized', 'illuminate:queue:restart', 'illuminate:foundation:down',
+            'illuminate:schedule:interrupt',
+        ];
+        self::assertSame(array_fill_keys($keys, 1), $cache->many($keys));
+    }
+
+    public function testTaggedStateSurvivesUntilItsTagIsFlushed(): void
+    {
+        $added = $this->cache()->tags(['a']);
+        $counted = $this->cache()->tags(['b', 'c']);
+        $added->add('key', 1, 600);
+        $counted->put('key', 0, 600);
+        $counted->increment('key');
+        $this->daemon->overflow();
+
+        self::assertSame([1, 1], [$added->get('key'), $counted->get('key')]);
+        $added->flush();
+        $counted->flush();
+        $values = $this->store()->client()->bucket($this->store()->valuesBucket());
+        self::assertSame([], iterator_to_array($values->keys()), 'a flush must free what cannot be evicted');
+    }
+
+    public function testRateLimitsSurvive(): void
+    {
+        $limiters = ['atomic' => $this->app->make(RateLimiter::class), 'stock' => new RateLimiter($this->cache())];
+        foreach ($limiters as $key => $limiter) {
+            $limiter->hit($key, 600);
+        }
+        $throttle = fn () => $this->cache()->throttle('mails')->allow(1)->every(600)->block(0)
+            ->then(static fn () => 'sent', static fn () => 'limited');
+        $throttle();
+        $this->daemon->overflow();
+
+        foreach ($limiters as $key => $limiter) {
+            self::assertTrue($limiter->tooManyAttempts($key, 1), $key);
+        }
+        self::assertSame('limited', $throttle());
+    }
+
+    public function testStoreCanOptOut(): void
+    {
+        $state = $this->app->make('cache')->store('state');
+        $state->put('put', 1, 600);
+        $state->putMany(['many' => 1], 600);
+        $state->tags(['a'])->forever('tagged', 1);
+        $this->daemon->overflow();
+
+        self::assertSame([1, 1, 1], [$state->get('put'), $state->get('many'), $state->tags(['a'])->get('tagged')]);
+    }
+}

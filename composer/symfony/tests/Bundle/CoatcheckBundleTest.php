@@ -335,7 +335,7 @@ final class CoatcheckBundleTest extends TestCase
     {
         $defaults = [
             'dsn' => null,
-            'cache' => ['bucket' => 'cache', 'max_lifetime' => 8640000],
+            'cache' => ['bucket' => 'cache', 'max_lifetime' => 8640000, 'non_evictable_pools' => []],
             'lock' => ['default' => false, 'initial_ttl' => 300.0, 'max_wait' => null, 'bucket' => ''],
             'session' => [
                 'prefix' => null, 'ttl' => null, 'locking' => null, 'lock_lease' => null, 'lock_wait' => null,

@@ -144,19 +144,19 @@ groups:
         annotations:
           summary: "Replicas differ, and no majority agrees"
           description: "Clients may be reading corrupt data. Start any server that is down, and run coatcheck cluster verify."
-      - alert: CoatcheckSuspectLog
-        expr: coatcheck_cluster_suspect_log == 1
+      - alert: CoatcheckGroupsAwaitOperator
+        expr: coatcheck_cluster_awaits_operator == 1
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "Replicas are waiting for another server after a power failure"
-          description: "Start the missing server. If that is impossible, see coatcheck cluster accept-data-loss --help."
+          summary: "Groups are unavailable because their reachable replicas have diverged"
+          description: "Start all servers. If that does not help, see coatcheck cluster accept-data-loss --help."
       - alert: CoatcheckPossibleDataLoss
-        expr: increase(coatcheck_cluster_unclean_recoveries_total[1h]) > 0
+        expr: increase(coatcheck_cluster_forced_recoveries_total[1h]) > 0
         labels: {severity: warning}
         annotations:
-          summary: "Groups resumed after a power failure of their quorum"
-          description: "The last second of writes may be lost. Set journal.fsync to always to prevent this."
+          summary: "An operator resumed groups that had no intact replica"
+          description: "Writes may be lost or reappear. Consider ending all sessions and flushing the caches."
       - alert: CoatcheckReplicaFailures
         expr: increase(coatcheck_cluster_replica_failures_total[1h]) > 0
         labels: {severity: warning}

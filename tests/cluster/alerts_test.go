@@ -57,7 +57,6 @@ func TestAlerts_PowerFailure(t *testing.T) {
 	check.Slow(t)
 	t.Parallel()
 	cl := startCluster(t, config{agents: 1})
-	agent := cl.agents[0]
 	monitor := newAlertMonitor(cl)
 
 	for _, n := range cl.servers {
@@ -67,22 +66,13 @@ func TestAlerts_PowerFailure(t *testing.T) {
 	monitor.checkAlerts("all servers down", "Down", "AgentWithoutServers", "NoLeader", "NodeNotReady")
 
 	for _, n := range cl.servers[:2] {
-		n.simulateReboot()
 		n.start()
 	}
-	for _, n := range cl.servers[:2] {
-		n.awaitMetricAbove("coatcheck_cluster_suspect_log", 0)
-	}
-	agent.AwaitMetric("coatcheck_cluster_servers_reachable", 2)
-	monitor.checkAlerts("two servers back after a power failure",
-		"Down", "MemberDown", "UnderReplicated", "NoLeader", "NodeNotReady", "SuspectLog")
-
-	agent.MustCall("cluster.accept_data_loss")
 	cl.awaitLeaderless(0, 0)
 	for _, n := range cl.servers[:2] {
 		n.awaitReady()
 	}
-	monitor.checkAlerts("data loss accepted", "Down", "MemberDown", "UnderReplicated", "PossibleDataLoss")
+	monitor.checkAlerts("two servers back", "Down", "MemberDown", "UnderReplicated")
 }
 
 func TestAlerts_CorruptReplicas(t *testing.T) {

@@ -30,16 +30,16 @@ type cluster struct {
 
 // config describes a cluster. The zero value is three servers on loopback.
 type config struct {
-	servers    int    // defaults to 3
-	spares     int    // number of additional servers that are neither started nor members
-	agents     int    // they follow the servers in cluster.nodes
-	replicas   int    // defaults to 3, or to 1 if there are fewer servers
-	zones      int    // servers are assigned to zones round-robin; zero means no zones
-	netns      bool   // run each node in its own network namespace
-	php        bool   // give each started node a php-fpm pool
-	standalone bool   // run the servers as independent daemons instead of a cluster
-	program    string // path of an alternative binary; empty means the current build
-	fsync      string // overrides journal.fsync
+	probation  time.Duration // overrides shortProbation
+	servers    int           // defaults to 3
+	spares     int           // number of additional servers that are neither started nor members
+	agents     int           // they follow the servers in cluster.nodes
+	replicas   int           // defaults to 3, or to 1 if there are fewer servers
+	zones      int           // servers are assigned to zones round-robin; zero means no zones
+	netns      bool          // run each node in its own network namespace
+	php        bool          // give each started node a php-fpm pool
+	standalone bool          // run the servers as independent daemons instead of a cluster
+	program    string        // path of an alternative binary; empty means the current build
 
 	// beforeStart, if set, is called for each initial node once its data directory exists.
 	beforeStart func(n *node)
@@ -179,6 +179,9 @@ func priorityCommand() []string {
 	return []string{"nice", "-n", "-10"}
 }
 
+// shortProbation lets leadership return to a server soon after each fault.
+const shortProbation = 500 * time.Millisecond
+
 // start launches the daemon. It waits for readiness only in standalone mode.
 func (n *node) start() {
 	cl := n.cluster
@@ -188,9 +191,6 @@ func (n *node) start() {
 	n.Settings = "socket_mode = '0666'\nresp = 'unix:DIR/resp'\n"
 	if n.role == roleServer {
 		n.Settings += "data = 'DIR/data'\n"
-		if cl.config.fsync != "" {
-			n.Settings += fmt.Sprintf("[journal]\nfsync = '%s'\n", cl.config.fsync)
-		}
 	}
 	if cl.config.php { // the tests inspect the sessions of the pools
 		n.Settings += "[session]\nuser_aliases = ['*=test']\n"
@@ -200,6 +200,7 @@ func (n *node) start() {
 		return
 	}
 	n.Settings += fmt.Sprintf("[cluster]\nrole = '%s'\nsecret_file = '%s'\n", n.role, n.secretFile)
+	n.Settings += fmt.Sprintf("probation = '%v'\n", cmp.Or(cl.config.probation, shortProbation))
 	if n.role == roleServer {
 		n.Settings += n.serverSettings()
 	} else {

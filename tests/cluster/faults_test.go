@@ -292,26 +292,21 @@ func TestDiskFull_AllServersRecoverAfterExpiry(t *testing.T) {
 func TestSlowDisk_DuringPeerRestart(t *testing.T) {
 	check.Slow(t)
 	t.Parallel()
-	for _, policy := range []string{"always", "everysec"} {
-		t.Run(policy, func(t *testing.T) {
-			t.Parallel()
-			cl := startCluster(t, config{fsync: policy})
-			w := cl.startWorkload(withMaxStall(recoveryTimeout, "all nodes", cl.newSessions(16, cl.nodes...))...)
-			for i := range shortOrLong(1, 3) {
-				slow, restarted := cl.nodes[i], cl.nodes[(i+1)%3]
-				var strace *harness.Process
-				w.runFault(fmt.Sprint(slow, " is slow"), func() { strace = slow.delayFsync() })
-				w.runFault(fmt.Sprint(restarted, " restarts"), func() {
-					restarted.mustStop()
-					restarted.start()
-					restarted.awaitMetricAbove(groupsLedMetric, 0)
-					w.runFor(shortOrLong(0, 15*time.Second))
-				})
-				strace.Stop()
-			}
-			w.verify()
+	cl := startCluster(t, config{})
+	w := cl.startWorkload(withMaxStall(recoveryTimeout, "all nodes", cl.newSessions(16, cl.nodes...))...)
+	for i := range shortOrLong(1, 3) {
+		slow, restarted := cl.nodes[i], cl.nodes[(i+1)%3]
+		var strace *harness.Process
+		w.runFault(fmt.Sprint(slow, " is slow"), func() { strace = slow.delayFsync() })
+		w.runFault(fmt.Sprint(restarted, " restarts"), func() {
+			restarted.mustStop()
+			restarted.start()
+			restarted.awaitMetricAbove(groupsLedMetric, 0)
+			w.runFor(shortOrLong(0, 15*time.Second))
 		})
+		strace.Stop()
 	}
+	w.verify()
 }
 
 // delayFsync delays each fsync of the daemon by 3 s, until the returned process exits. It returns

@@ -3,11 +3,7 @@ package cluster
 import (
 	"errors"
 	"fmt"
-	"net/http"
-	"os"
-	"path/filepath"
 	"slices"
-	"strings"
 	"testing"
 	"time"
 
@@ -159,64 +155,37 @@ func (n *node) checkFailsFast(key string) {
 	}
 }
 
-// All servers lose power and only two return. The third may hold the only record of acknowledged
-// writes, so they must wait for it until an operator accepts the loss.
-func TestPowerFailure_WaitsForOperator(t *testing.T) {
+// All servers vanish at once, and only two return.
+func TestPowerFailure_QuorumResumesByItself(t *testing.T) {
 	check.Slow(t)
 	t.Parallel()
-	// Servers resume by themselves after 10 s if all voters are running.
-	const longerThanAutomaticRecovery = 13 * time.Second
-	cl := startCluster(t, config{agents: 1, netns: true, php: true, fsync: "everysec"})
+	cl := startCluster(t, config{agents: 1, netns: true, php: true})
 	agent, returned, missing := cl.agents[0], cl.servers[:2], cl.servers[2]
 	w := cl.startSite(0)
 	w.runFor(time.Second) // for canaries of every kind
-	vanish(cl.servers...)
-	for _, n := range cl.servers {
-		n.simulateReboot()
-	}
-	reappear(returned...)
-	for _, n := range returned {
-		n.awaitMetricAbove("coatcheck_cluster_suspect_log", 0)
-	}
-	from := w.now()
-	agent.AwaitMetric(leaderlessMetric, numGroups)
-	agent.checkFailsFast(randomHex())
-	w.runFor(from + longerThanAutomaticRecovery - w.now())
-	for _, s := range w.sessions {
-		if last, served := s.storedSince(from, agent.index); served {
-			t.Errorf("a write succeeded while a voter was missing; the last operation was %s", last)
-		}
-	}
-	if recoveries := cl.sumMetric("coatcheck_cluster_unclean_recoveries_total"); recoveries != 0 {
-		t.Errorf("%v replicas resumed without the operator", recoveries)
-	}
-	for _, n := range cl.nodesExcept(missing) {
-		n.checkProbe("/healthz", http.StatusOK)
-		n.checkProbe("/readyz", http.StatusServiceUnavailable)
-	}
-
-	w.runFault("the operator accepts data loss", func() {
-		if resumed := toInt64(agent.MustCall("cluster.accept_data_loss")); resumed != 2*numGroups {
-			t.Errorf("%d replicas resumed, want %d", resumed, 2*numGroups)
-		}
+	w.runFault("all servers vanish, and two return", func() {
+		vanish(cl.servers...)
+		agent.AwaitMetric(leaderlessMetric, numGroups)
+		reappear(returned...)
 		cl.awaitBalanced(recoveryTimeout, cl.nodesExcept(missing)...)
 	})
 	reappear(missing)
 	cl.awaitSettled(cl.servers...)
-	w.verify() // the simulated power failure spares the page cache, so nothing may be lost
+	w.verify()
 	agent.checkReplicasEqual()
 }
 
-// simulateReboot makes a killed server believe that its host has lost power, by changing the boot
-// ID in its shutdown marker.
-func (n *node) simulateReboot() {
-	t := n.cluster.t
-	t.Helper()
-	path := filepath.Join(n.dataDir(), "cluster", "run")
-	marker, err := os.ReadFile(path)
-	harness.Must(t, err)
-	if !strings.HasPrefix(string(marker), "running ") {
-		t.Fatalf("shutdown marker = %q, want that of a running server", marker)
+// A power failure spares only what was synced, whatever journal.fsync says.
+func TestDurability_ServersSyncBeforeTheyAcknowledge(t *testing.T) {
+	t.Parallel()
+	const writes = 50
+	cl := startCluster(t, config{})
+	before := cl.sumMetric("coatcheck_journal_fsync_seconds_count")
+	c := cl.servers[0].Dial("s")
+	for range writes {
+		c.MustCall("session.commit", "id", "id", "data", randomHex(), "ttl_ms", 60_000)
 	}
-	harness.Must(t, os.WriteFile(path, []byte("running earlier-boot\n"), 0o600))
+	if syncs := cl.sumMetric("coatcheck_journal_fsync_seconds_count") - before; syncs < 2*writes {
+		t.Errorf("%d sequential writes took %v fsyncs, want at least a quorum's for each", writes, syncs)
+	}
 }

@@ -24,10 +24,9 @@ import (
 type clusterNode struct {
 	*cluster.Node
 
-	cfg    config.Cluster
-	peers  *transport.Cluster
-	marker *shutdownMarker // nil on an agent
-	stop   func()          // nil until the node has started
+	cfg   config.Cluster
+	peers *transport.Cluster
+	stop  func() // nil until the node has started
 }
 
 // clusterDir is the subdirectory of the data directory that holds cluster state.
@@ -50,9 +49,7 @@ func (b *backend) connectPeers() error {
 	var server *replica.Config
 	var err error
 	if cfg.IsServer() {
-		dir := peerConfig.Dir
-		n.marker = &shutdownMarker{path: filepath.Join(dir, "run"), bootID: readHostClocks().BootID}
-		if server, err = b.prepareServer(dir, n.marker); err != nil {
+		if server, err = b.prepareServer(peerConfig.Dir); err != nil {
 			return err
 		}
 	}
@@ -102,9 +99,8 @@ func maxPeerFrame(cfg config.Config) int {
 	return int(max(cfg.Limits.MaxFrame, cfg.Redis.MaxReply)) + envelopeBytes
 }
 
-// prepareServer creates a server's directories, records the start in its shutdown marker, and
-// returns the configuration of its replica engine.
-func (b *backend) prepareServer(dir string, marker *shutdownMarker) (*replica.Config, error) {
+// prepareServer creates a server's directories, and returns the configuration of its replica engine.
+func (b *backend) prepareServer(dir string) (*replica.Config, error) {
 	if err := journal.MakeDir(b.cfg.Data); err != nil {
 		return nil, fmt.Errorf("data directory: %w", err)
 	}
@@ -113,16 +109,12 @@ func (b *backend) prepareServer(dir string, marker *shutdownMarker) (*replica.Co
 	}
 	var seed [32]byte
 	crand.Read(seed[:])
-	server := &replica.Config{
+	return &replica.Config{
 		Zone: b.cfg.Cluster.Zone, Replicas: b.cfg.Cluster.Replicas, VerifyInterval: b.cfg.Cluster.VerifyInterval,
-		Store: b.store, Disk: clusterDisk{b}, Clock: b.clock.Now, Random: rand.NewChaCha8(seed),
+		Probation: b.cfg.Cluster.Probation,
+		Store:     b.store, Disk: clusterDisk{b}, Clock: b.clock.Now, Random: rand.NewChaCha8(seed),
 		Log: b.log, Metrics: b.registry,
-	}
-	var err error
-	if b.cfg.Journal.Fsync != "always" {
-		server.UncleanShutdown, err = marker.markStarted()
-	}
-	return server, err
+	}, nil
 }
 
 // newResponseReservation returns the memory reservation for responding to a forwarded request.
@@ -175,8 +167,7 @@ func (b *backend) startClusterNode() error {
 
 const clusterMonitorInterval = time.Second
 
-// monitor reports changes of the node's readiness to the log and to systemd, and records a
-// server's recovery from an unclean shutdown.
+// monitor reports changes of the node's readiness to the log and to systemd.
 func (n *clusterNode) monitor(ctx context.Context, log *slog.Logger) {
 	tick := time.NewTicker(clusterMonitorInterval)
 	defer tick.Stop()
@@ -195,11 +186,6 @@ func (n *clusterNode) monitor(ctx context.Context, log *slog.Logger) {
 			reported = status
 			log.Info("cluster readiness changed", "status", status)
 			notifySystemd(log, "STATUS="+status)
-		}
-		if n.marker != nil && n.marker.isUnclean() && !n.Engine().HasSuspectLogs() {
-			if err := n.marker.markRecovered(); err != nil {
-				log.Warn("failed to record recovery from an unclean shutdown", "error", err)
-			}
 		}
 	}
 }

@@ -56,17 +56,17 @@ func (n *clusterNode) describeMembership(view cluster.Status) *status.Membership
 	}
 	for _, s := range view.Servers {
 		server := status.Server{
-			Name:          s.Name,
-			Zone:          s.Zone,
-			Address:       view.Addresses[s.Name],
-			State:         string(s.State),
-			Self:          n.cfg.IsServer() && s.Name == n.peers.Self().Name,
-			Alive:         s.Alive,
-			Eligible:      !s.Ineligible,
-			SuspectLog:    s.SuspectLog,
-			LeaderGroups:  s.Leaders,
-			VoterGroups:   s.Voters,
-			LaggingGroups: s.Lagging,
+			Name:           s.Name,
+			Zone:           s.Zone,
+			Address:        view.Addresses[s.Name],
+			State:          string(s.State),
+			Self:           n.cfg.IsServer() && s.Name == n.peers.Self().Name,
+			Alive:          s.Alive,
+			Eligible:       !s.Ineligible,
+			AwaitsOperator: s.AwaitsOperator,
+			LeaderGroups:   s.Leaders,
+			VoterGroups:    s.Voters,
+			LaggingGroups:  s.Lagging,
 		}
 		if s.SinceContact >= 0 {
 			server.LastContactMS = new(s.SinceContact.Milliseconds())
@@ -120,8 +120,8 @@ func (n *clusterNode) collectServer(emit emitFunc) {
 		int64(view.UnderReplicated))
 	emit("coatcheck_cluster_groups_rebalancing", "Raft groups whose replicas are being moved.", int64(view.Rebalancing))
 	emit("coatcheck_cluster_replicas_lagging", "Replicas on this server that are not known to have caught up.", int64(local.Lagging))
-	emit("coatcheck_cluster_suspect_log", "Whether this server has replicas that are waiting after a power failure (1) or not (0).",
-		boolToGauge(local.SuspectLog))
+	emit("coatcheck_cluster_awaits_operator", "Whether this server was elected in groups whose reachable replicas have all diverged (1) or not (0).",
+		boolToGauge(local.AwaitsOperator))
 	emit("coatcheck_cluster_safe_to_stop", "Whether every group keeps a quorum without this server (1) or not (0).",
 		boolToGauge(n.CheckSafeToStop() == nil))
 }

@@ -34,6 +34,7 @@ func (b *backend) createJournal() error {
 	}
 	if b.node != nil {
 		cfg.Cluster = b.node.Engine()
+		cfg.Fsync = journal.Always // Raft assumes that a replica never forgets an entry or a vote
 	}
 	b.journal = journal.New(cfg, b.store)
 	return nil
@@ -51,16 +52,11 @@ func loadKeys(cfg config.Config) (*journal.Keys, error) {
 	return keys, nil
 }
 
-// closeJournal closes the journal and, in a cluster, records the clean shutdown.
 func (b *backend) closeJournal() error {
 	if b.journal == nil {
 		return nil
 	}
-	err := b.journal.Close()
-	if err == nil && b.node != nil && b.loaded.Load() {
-		return b.node.marker.markStopped()
-	}
-	return err
+	return b.journal.Close()
 }
 
 // loadJournal replays the journal.

@@ -89,8 +89,8 @@ func checkWritable(dir string) error {
 
 func checkCluster(cfg transport.Config) error {
 	if !cfg.Agent {
-		// Unlike a standalone daemon, a server cannot start on a full disk: it must write its
-		// shutdown marker.
+		// Unlike a standalone daemon, a server cannot start on a full disk: it must persist its
+		// votes.
 		probe := filepath.Join(closestExisting(cfg.Dir), "preflight")
 		err := fsutil.WriteFile(probe, []byte("\n"))
 		if err == nil {

@@ -204,8 +204,8 @@ func listProblems(report *status.Report) []string {
 		if s.Health() == status.HealthDown {
 			add("Server %s is down.", s.Name)
 		}
-		if s.Health() == status.HealthSuspectLog {
-			add("Server %s may have lost writes in a power failure. If it does not catch up, see coatcheck cluster accept-data-loss --help.", s.Name)
+		if s.Health() == status.HealthAwaitsOperator {
+			add("Server %s has groups whose reachable replicas have all diverged. Start all servers. If that does not help, see coatcheck cluster accept-data-loss --help.", s.Name)
 		}
 	}
 	return problems

@@ -110,15 +110,17 @@ func newClusterAcceptDataLoss() *cobra.Command {
 	var r remote
 	cmd := &cobra.Command{
 		Use:   "accept-data-loss",
-		Short: "Resume after a power failure without all servers",
-		Long: `Resume the groups that are waiting for an unreachable server after a power
-failure.
+		Short: "Resume the groups that have no intact replica",
+		Long: `Resume the groups whose reachable replicas have all diverged.
 
-With journal.fsync = "everysec", a server that lost power may have lost the last
-second of writes. If too many were affected to form a quorum, a group waits for
-all of its voters, because the missing one may still have those writes. This
-command stops waiting. Sessions can then revert to an earlier state, and a lock
-granted in that second can be granted again.`,
+A replica diverges when its server loses leadership with uncommitted writes, and
+is normally rebuilt from another one. If none is left, the group waits. First
+start all servers, and restart the one that reports the problem: either can
+bring back an intact replica.
+
+This command continues from a diverged replica instead. Writes that were never
+acknowledged then take effect and can replace later ones, so a deleted key or an
+ended session can return, and a lock can have two holders.`,
 		Example: "  coatcheck cluster accept-data-loss",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -126,7 +128,7 @@ granted in that second can be granted again.`,
 			if err != nil {
 				return err
 			}
-			return r.printValue(cmd, pair("resumed", resumed), fmt.Sprintf("resumed %v replicas", resumed))
+			return r.printValue(cmd, pair("resumed", resumed), fmt.Sprintf("resumed %v groups", resumed))
 		},
 	}
 	r.addFlags(cmd.Flags())

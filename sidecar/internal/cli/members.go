@@ -67,8 +67,8 @@ func printMembers(w io.Writer, cluster row) error {
 	}
 	lines := []string{"", describeCluster(cluster)}
 	for _, server := range servers {
-		if server.getBool("suspect_log") {
-			lines = append(lines, fmt.Sprintf("%s may have lost writes in a power failure; "+
+		if server.getBool("awaits_operator") {
+			lines = append(lines, fmt.Sprintf("%s has groups whose reachable replicas have all diverged; "+
 				"see coatcheck cluster accept-data-loss --help", server.getString("name")))
 		}
 	}

@@ -197,7 +197,7 @@ func TestCluster_ChangesMembershipThroughAgent(t *testing.T) {
 	agent.expect(t, exitOK, `^replicas: 3\n$`, "cluster", "set-replicas", "3")
 	web1.expect(t, exitOK, `^\{"safe_to_stop":true\}\n$`, "cluster", "safe-to-stop", "--wait", "1m", "--json")
 	agent.expect(t, exitOK, `^the replicas of 32 of 32 groups are equal\n$`, "cluster", "verify")
-	agent.expect(t, exitOK, `^resumed 0 replicas\n$`, "cluster", "accept-data-loss")
+	agent.expect(t, exitOK, `^resumed 0 groups\n$`, "cluster", "accept-data-loss")
 	agent.expect(t, exitRefused, "need at least as many servers", "cluster", "remove", "web3")
 
 	servers[2].app.Stop()

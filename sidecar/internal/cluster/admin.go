@@ -116,7 +116,7 @@ func (n *Node) Verify(ctx context.Context) []replica.Verification {
 }
 
 // AcceptDataLoss calls replica.Engine.AcceptDataLoss on all reachable servers, and returns the
-// number of replicas that have resumed.
+// number of groups that have resumed.
 func (n *Node) AcceptDataLoss(ctx context.Context) (resumed int, err error) {
 	servers := n.reachableServers()
 	if len(servers) == 0 {

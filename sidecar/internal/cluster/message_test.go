@@ -16,7 +16,7 @@ import (
 func TestMessages_Golden(t *testing.T) {
 	server := replica.ServerStatus{
 		Name: "db1", Zone: "a", State: replica.ServerMember, Alive: true, SinceContact: time.Second,
-		Ineligible: true, SuspectLog: true, Leaders: 1, Voters: 2, Lagging: 3,
+		Ineligible: true, AwaitsOperator: true, Leaders: 1, Voters: 2, Lagging: 3,
 	}
 	for name, want := range map[string]any{
 		"wake":          &wakeRequest{Keys: []wakeKey{{Tenant: "shop", Bucket: "b", Key: "\xff", Session: true}}},

@@ -191,7 +191,7 @@ type Session struct {
 // Journal is the section [journal]. It has no effect without data.
 type Journal struct {
 	// Fsync determines how much data a power failure can lose. A daemon crash alone never loses
-	// acknowledged writes.
+	// acknowledged writes. Cluster servers ignore it, and behave as with always.
 	//   - everysec: up to one second of writes.
 	//   - always: none. Each write waits for fsync; concurrent writes share one call.
 	//   - no: whatever the kernel had not yet flushed.
@@ -323,6 +323,11 @@ type Cluster struct {
 
 	// VerifyInterval is how often a server's replicas compare checksums with their peers.
 	VerifyInterval time.Duration `key:"verify_interval" default:"10m" min:"1s" max:"720h"`
+
+	// Probation is how long a node that was slow or unreachable must be healthy before others rely
+	// on it again. Until then, a server is not given leadership, and a node that has delayed a cache
+	// write reads without its near cache. It doubles after each relapse, up to 16 times this value.
+	Probation time.Duration `key:"probation" default:"30s" min:"0" max:"1h"`
 
 	// Bind is a server's TCP and UDP listen address for gossip, which servers use to discover each
 	// other.

@@ -49,9 +49,9 @@ func checkServer(c check, s status.Server) {
 		c.warn(fmt.Sprintf("Start it, or run `coatcheck cluster replace %s NEW` if it is lost.", s.Name), "server %s is down", s.Name)
 	case s.State == "non-member":
 		c.warn(fmt.Sprintf("Run `coatcheck cluster add %s`, or stop it.", s.Name), "server %s is running, but is not a member", s.Name)
-	case s.SuspectLog:
-		c.warn("Start all other servers. If one is lost, see `coatcheck cluster accept-data-loss --help`.",
-			"server %s may have lost writes in a power failure", s.Name)
+	case s.AwaitsOperator:
+		c.fail("Start all servers. If that does not help, see `coatcheck cluster accept-data-loss --help`.",
+			"server %s has groups whose reachable replicas have all diverged", s.Name)
 	case !s.Eligible:
 		c.warn(fmt.Sprintf("Run coatcheck doctor on %s, and read its log.", s.Name), "server %s is not eligible for leadership", s.Name)
 	}

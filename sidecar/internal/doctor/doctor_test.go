@@ -55,7 +55,7 @@ func TestCheckCluster_FindsEachProblem(t *testing.T) {
 		"under-replicated": {func(m *status.Cluster) { m.UnderReplicated = 1 }, Warning},
 		"critical zone":    {func(m *status.Cluster) { m.CriticalZone = "a" }, Warning},
 		"non-member":       {func(m *status.Cluster) { m.Servers[0].State = "non-member" }, Warning},
-		"suspect log":      {func(m *status.Cluster) { m.Servers[0].SuspectLog = true }, Warning},
+		"diverged groups":  {func(m *status.Cluster) { m.Servers[0].AwaitsOperator = true }, Failed},
 		"ineligible":       {func(m *status.Cluster) { m.Servers[0].Eligible = false }, Warning},
 	} {
 		servers := []status.Server{{State: "member", Alive: true, Eligible: true}}

@@ -34,18 +34,18 @@ type Membership struct {
 
 // Server is a server of the cluster.
 type Server struct {
-	Name          string `json:"name"`
-	Zone          string `json:"zone"`
-	Address       string `json:"address"`
-	State         string `json:"state"` // member, leaving or non-member
-	Self          bool   `json:"self"`
-	Alive         bool   `json:"alive"`
-	Eligible      bool   `json:"eligible"` // for leadership
-	SuspectLog    bool   `json:"suspect_log"`
-	LastContactMS *int64 `json:"last_contact_ms"` // nil if there has been none
-	LeaderGroups  int    `json:"leader_groups"`
-	VoterGroups   int    `json:"voter_groups"`
-	LaggingGroups int    `json:"lagging_groups"`
+	Name           string `json:"name"`
+	Zone           string `json:"zone"`
+	Address        string `json:"address"`
+	State          string `json:"state"` // member, leaving or non-member
+	Self           bool   `json:"self"`
+	Alive          bool   `json:"alive"`
+	Eligible       bool   `json:"eligible"` // for leadership
+	AwaitsOperator bool   `json:"awaits_operator"`
+	LastContactMS  *int64 `json:"last_contact_ms"` // nil if there has been none
+	LeaderGroups   int    `json:"leader_groups"`
+	VoterGroups    int    `json:"voter_groups"`
+	LaggingGroups  int    `json:"lagging_groups"`
 }
 
 // Health is the most serious condition of a server.
@@ -53,11 +53,11 @@ type Health string
 
 // The conditions of a server, most serious first.
 const (
-	HealthDown       Health = "down"
-	HealthSuspectLog Health = "may have lost writes"
-	HealthIneligible Health = "draining or degraded"
-	HealthLagging    Health = "lagging"
-	HealthOK         Health = "healthy"
+	HealthDown           Health = "down"
+	HealthAwaitsOperator Health = "needs an operator"
+	HealthIneligible     Health = "draining or on probation"
+	HealthLagging        Health = "lagging"
+	HealthOK             Health = "healthy"
 )
 
 // Health returns the server's most serious condition.
@@ -65,8 +65,8 @@ func (s Server) Health() Health {
 	switch {
 	case !s.Alive:
 		return HealthDown
-	case s.SuspectLog:
-		return HealthSuspectLog
+	case s.AwaitsOperator:
+		return HealthAwaitsOperator
 	case !s.Eligible:
 		return HealthIneligible
 	case s.LaggingGroups > 0:

@@ -35,11 +35,11 @@ func TestLockScope_OmitsEmptySessionPrefix(t *testing.T) {
 
 func TestServerHealth_ReportsMostSeriousCondition(t *testing.T) {
 	for want, s := range map[Health]Server{
-		HealthDown:       {SuspectLog: true, LaggingGroups: 1},
-		HealthSuspectLog: {Alive: true, SuspectLog: true, LaggingGroups: 1},
-		HealthIneligible: {Alive: true, LaggingGroups: 1},
-		HealthLagging:    {Alive: true, Eligible: true, LaggingGroups: 1},
-		HealthOK:         {Alive: true, Eligible: true},
+		HealthDown:           {AwaitsOperator: true, LaggingGroups: 1},
+		HealthAwaitsOperator: {Alive: true, AwaitsOperator: true, LaggingGroups: 1},
+		HealthIneligible:     {Alive: true, LaggingGroups: 1},
+		HealthLagging:        {Alive: true, Eligible: true, LaggingGroups: 1},
+		HealthOK:             {Alive: true, Eligible: true},
 	} {
 		if got := s.Health(); got != want {
 			t.Errorf("%+v: got %q, want %q", s, got, want)

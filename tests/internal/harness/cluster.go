@@ -72,6 +72,7 @@ func StartDelayedCluster(t testing.TB, settings string, delay time.Duration) *Cl
 func (c *Cluster) newNode(role, settings string) *Daemon {
 	d := NewDaemon(c.t, settings)
 	d.Env = []string{"COATCHECK_CLUSTER_ROLE=" + role, "COATCHECK_CLUSTER_SECRET_FILE=" + c.secret}
+	d.Env = append(d.Env, "COATCHECK_CLUSTER_PROBATION=500ms") // other tests starve these nodes of CPU at times
 	return d
 }
 

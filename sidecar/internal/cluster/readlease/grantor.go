@@ -1,6 +1,7 @@
 package readlease
 
 import (
+	"maps"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -19,6 +20,10 @@ const (
 	// writes would otherwise wait for an invalidation. It does not affect consistency.
 	minValueAge = time.Second
 
+	// maxAckTicks is the number of calls to Tick within which a node must acknowledge an
+	// invalidation, or be put on probation. A server that was paused itself counts no ticks.
+	maxAckTicks = 2
+
 	// retentionMillis is how long a read is tracked at least. It allows for clock drift.
 	retentionMillis = int64((command.MaxCacheAge + 5*time.Second) / time.Millisecond)
 
@@ -31,6 +36,9 @@ const (
 type GrantorConfig struct {
 	FirstID uint64 // random, so that lease IDs are unique across servers and restarts
 	Clock   clock.Func
+	// Probation is the base length of the membership.Probation of a node that has delayed a write.
+	// Such a node gets no leases, so its reads bypass its near cache.
+	Probation time.Duration
 	// LeaderUntil returns the time before which no other server can lead the group, or 0 if this
 	// server must not grant leases on it.
 	LeaderUntil func(group int) int64
@@ -46,6 +54,9 @@ type Grantor struct {
 	cfg    GrantorConfig
 	lastID atomic.Uint64
 	groups [membership.Groups]groupLeases
+
+	probationMu sync.Mutex                      // may be locked while the mutex of a group is held
+	probations  map[uint64]membership.Probation // by node
 }
 
 // groupLeases is a Grantor's state for one group.
@@ -100,11 +111,12 @@ type delivery struct {
 	lease    *lease
 	seq      uint64
 	deadline int64 // the lease's expiry at the time of the change
+	ticks    int   // calls to Tick since then
 }
 
 // NewGrantor returns a grantor without leases.
 func NewGrantor(cfg GrantorConfig) *Grantor {
-	g := &Grantor{cfg: cfg}
+	g := &Grantor{cfg: cfg, probations: make(map[uint64]membership.Probation)}
 	g.lastID.Store(cfg.FirstID >> 1) // never wraps around to 0
 	for i := range g.groups {
 		g.groups[i].byID = make(map[uint64]*lease)
@@ -120,7 +132,7 @@ func (g *Grantor) Handle(node uint64, request *Request) {
 			g.acknowledge(ack)
 		}
 	}
-	if !request.Release && request.SentAt == 0 {
+	if !request.Release && (request.SentAt == 0 || g.isOnProbation(node)) {
 		return
 	}
 	response := &Response{Holder: request.Holder, SentAt: request.SentAt}
@@ -311,12 +323,38 @@ func (g *Grantor) Tick() {
 		g.expire(group)
 		g.sendInvalidations(group)
 	}
+	g.probationMu.Lock()
+	defer g.probationMu.Unlock()
+	maps.DeleteFunc(g.probations, func(_ uint64, p membership.Probation) bool {
+		return p.IsForgotten(g.cfg.Clock(), g.cfg.Probation)
+	})
+}
+
+func (g *Grantor) isOnProbation(node uint64) bool {
+	g.probationMu.Lock()
+	defer g.probationMu.Unlock()
+	return g.probations[node].IsActive(g.cfg.Clock())
+}
+
+func (g *Grantor) putOnProbation(node uint64) {
+	g.probationMu.Lock()
+	defer g.probationMu.Unlock()
+	p := g.probations[node]
+	p.Extend(g.cfg.Clock(), g.cfg.Probation)
+	g.probations[node] = p
 }
 
 func (g *Grantor) expire(group int) {
 	s := &g.groups[group]
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	for i := range s.inFlight {
+		d := &s.inFlight[i]
+		d.ticks++
+		if d.ticks == maxAckTicks && d.seq > d.lease.ackedSeq {
+			g.putOnProbation(d.lease.node)
+		}
+	}
 	g.settle(group)
 	now := g.cfg.Clock()
 	s.leases = slices.DeleteFunc(s.leases, func(l *lease) bool {

@@ -202,8 +202,7 @@ func (g *group) serverNames(replicas []uint64) (names []string) {
 	return names
 }
 
-// rebuildReplicas discards corrupt replicas, so that their servers rejoin with a snapshot. Marking
-// them diverged would not do, because a diverged store can become authoritative.
+// rebuildReplicas makes corrupt replicas replace their stores with a snapshot.
 func (g *group) rebuildReplicas(ids []uint64) {
 	for _, id := range ids {
 		if id != g.replicaID {
@@ -211,13 +210,21 @@ func (g *group) rebuildReplicas(ids []uint64) {
 		}
 	}
 	if slices.Contains(ids, g.replicaID) {
-		g.removeReplica()
+		g.endTerm()
+		g.markCorrupt()
 	}
 }
 
 func (g *group) handleRebuildRequest(request *rebuildRequest) {
 	if g.raft != nil && request.ReplicaID == g.replicaID && request.Term == g.term {
-		g.engine.cfg.Log.Error("replica differs from the majority and will be rebuilt from a snapshot", "group", g.index)
-		g.removeReplica()
+		g.markCorrupt()
 	}
+}
+
+// markCorrupt marks the store as diverged, also on disk: the journal may hold the corruption too.
+func (g *group) markCorrupt() {
+	g.engine.cfg.Log.Error("replica differs from the majority and will be rebuilt from a snapshot", "group", g.index)
+	g.invalidateStore()
+	g.closeIncomingSnapshot()
+	g.engine.appendToWAL(encodeStoreStatus(g.index, g.replicaID, g.store))
 }

@@ -32,11 +32,10 @@ func sampleMessages() map[string]any {
 	}
 	return map[string]any{
 		"packet_header": &packetHeader{
-			Flags: flagIneligible | flagSuspectLog, ClusterUUID: "uuid", MembershipVersion: 1, Name: "db1", Zone: "a", Replicas: 3,
-			IntactVoters: 4,
+			Flags: flagIneligible | flagAwaitsOperator, ClusterUUID: "uuid", MembershipVersion: 1, Name: "db1", Zone: "a", Replicas: 3,
 		},
 		"membership": &item{Membership: members},
-		"leadership": &item{Group: 31, Leadership: &leadershipNotice{Term: 9, Healthy: []uint64{1}, Config: config}},
+		"leadership": &item{Group: 31, Leadership: &leadershipNotice{Term: 9, Healthy: []uint64{1}, Config: config, SettledAt: 7}},
 		"invite":     &item{Invite: &replicaInvite{Term: 1}},
 		"accept":     &item{Accept: &replicaAccept{ReplicaID: 1}},
 		"evict":      &item{Evict: &store.Excess{Tenant: "shop", Bytes: 1}},

@@ -29,10 +29,9 @@ const (
 	// RequestTimeout bounds a request, including retries. It is below the PHP client's 5 s timeout.
 	RequestTimeout = 4 * time.Second
 
-	electionTicks    = 10  // Raft randomizes the timeout to between 1x and 2x this value
-	leaseMarginTicks = 2   // election timeout minus lease duration
-	maintenanceTicks = 10  // interval between replica and leader placement checks
-	degradedTicks    = 100 // how long a server avoids leadership after a slow flush
+	electionTicks    = 10 // Raft randomizes the timeout to between 1x and 2x this value
+	leaseMarginTicks = 2  // election timeout minus lease duration
+	maintenanceTicks = 10 // interval between replica and leader placement checks
 
 	// Applied entries retained per replica for lagging followers.
 	minRetainedLogBytes = 64 << 10
@@ -49,15 +48,13 @@ type Config struct {
 	Replicas int
 	// VerifyInterval is how often leaders compare checksums with their followers. 0 disables it.
 	VerifyInterval time.Duration
+	// Probation is the base length of a membership.Probation, for servers and for read leases.
+	Probation time.Duration
 
 	Store  *store.Store
 	Disk   Disk
 	Clock  clock.Func    // ms
 	Random *rand.ChaCha8 // must be seeded differently at every start
-
-	// UncleanShutdown indicates that acknowledged entries may be missing from the WAL, as after a
-	// power failure.
-	UncleanShutdown bool
 
 	// Send delivers a packet on a best-effort basis. It must not block or retain the slice.
 	Send func(to uint64, packet []byte)
@@ -81,6 +78,10 @@ type failpoints struct {
 	ignoreDivergence bool  // keep uncommitted writes after stepping down
 	trustWallClock   bool  // lead after a restart without asking the voters for the time
 	extraLeaseMillis int64 // extend leases beyond the safe duration
+
+	resumeAfterTransfer bool // stay in the term of a leadership transfer
+	leadWhenDiverged    bool // make a diverged store authoritative without an operator
+	discardEarly        bool // discard a replica as soon as it fails or the leader has applied its removal
 
 	skipInvalidationWait   bool // respond while near caches hold the old value
 	transferWithReadLeases bool // transfer leadership before read leases expire
@@ -133,10 +134,10 @@ type Engine struct {
 	walDirty          bool   // records were appended since the last flush started
 	scratch           []byte // reusable buffer for a WAL record
 
-	draining           bool // shedding leadership
-	hasCaughtUp        bool // see CheckCaughtUp
-	degradedUntilTick  int  // set when a flush is slow
-	receivingUntilTick int  // see flagReceivingSnapshot
+	draining           bool                 // shedding leadership
+	hasCaughtUp        bool                 // see CheckCaughtUp
+	probation          membership.Probation // of this server
+	receivingUntilTick int                  // see flagReceivingSnapshot
 }
 
 // New returns an Engine. Call Restore, if needed, before Start.
@@ -159,8 +160,6 @@ func New(cfg Config) *Engine {
 func (e *Engine) Start() {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	// After a power failure, the groups may exist although the WAL has lost them.
-	e.founding = e.founding && !e.cfg.UncleanShutdown
 	for n := range e.persisted {
 		g := &e.groups[n]
 		g.clock.resume(e.cfg.Clock())
@@ -310,9 +309,6 @@ func (e *Engine) deliverFlushed() {
 	e.awaitingFlush = nil
 }
 
-// isEligibleToLead reports whether this server is neither draining nor degraded by a slow disk.
-func (e *Engine) isEligibleToLead() bool { return !e.draining && e.ticks >= e.degradedUntilTick }
-
 func (e *Engine) allGroups() []*group {
 	all := make([]*group, Groups)
 	for n := range all {
@@ -335,10 +331,8 @@ func (e *Engine) tick() {
 	e.connected = e.cfg.ConnectedServers()
 	if e.flushing {
 		e.flushTicks++
-		if e.flushTicks >= electionTicks/2 {
-			e.degradedUntilTick = e.ticks + degradedTicks
-		}
 	}
+	e.checkHealth()
 	if !e.hasCaughtUp && e.members.Exists() {
 		e.hasCaughtUp = e.countGroups((*group).isCatchingUp) == 0
 	}

@@ -34,18 +34,19 @@ type group struct {
 	failure   error       // see fail
 }
 
-// replica is the state of one Raft node. Only replicaID and term are meaningful once it is closed.
+// replica is the state of one Raft node. A replica that has failed keeps everything but raft. Only
+// replicaID and term are meaningful once it is removed.
 type replica struct {
 	raft            *raft.RawNode // nil if no replica is running
 	replicaID       uint64        // 0 if there never was a replica
-	log             *storage
-	logState        logState
+	log             *storage      // nil if the server has no replica
 	role            raft.StateType
 	term            uint64
 	leader          uint64 // replica ID, according to Raft
 	roleChangedAt   int64  // last change of leader or role
 	confChangedTick int
 	passiveSince    int64 // start of the wait for another replica to lead, or to be added
+	termEndedTick   int   // see endTerm
 	mayVoteAtTick   int   // until then, a leader's lease may rely on this replica
 
 	// How the store relates to the log.
@@ -58,31 +59,32 @@ type replica struct {
 	leaderState
 
 	// Follower state.
-	heartbeatTerm    uint64 // of the latest heartbeat
-	heartbeatSentAt  int64  // its timestamp, on the clock of that term's leader
-	timeoutNowSentAt int64  // timestamp of the latest MsgTimeoutNow
-	catchUp          catchUpMode
-	incoming         *incomingSnapshot // nil unless a snapshot is being received
+	heartbeatTerm   uint64 // of the latest heartbeat
+	heartbeatSentAt int64  // its timestamp, on the clock of that term's leader
+	catchUp         catchUpMode
+	incoming        *incomingSnapshot // nil unless a snapshot is being received
 }
 
 // leaderState is reset whenever a replica wins an election.
 type leaderState struct {
-	termStartIndex  uint64 // first entry of the term; 0 until it is appended
-	activatedTick   int    // see maybeActivateLeader
-	probing         bool   // a heartbeat response arrived in this round
-	followers       []follower
-	transfer        leaderTransfer
-	outgoing        map[uint64]outgoingSnapshot // by receiving server
-	verifying       *verifyRound                // nil between rounds
-	proposedVersion uint64                      // of the last membership proposed in this term
+	termStartIndex    uint64 // first entry of the term; 0 until it is appended
+	activatedTick     int    // see maybeActivateLeader
+	probing           bool   // a heartbeat response arrived in this round
+	followers         []follower
+	transfer          leaderTransfer
+	outgoing          map[uint64]outgoingSnapshot // by receiving server
+	verifying         *verifyRound                // nil between rounds
+	ticksWithoutLease int
+	acceptsDataLoss   bool   // see Engine.AcceptDataLoss
+	configIndex       uint64 // of the last configuration change applied in this term
+	proposedVersion   uint64 // of the last membership proposed in this term
 }
 
 // leadership is a period during which this server executes a group's commands.
 type leadership struct {
-	term         uint64
-	leaseExpiry  atomic.Int64 // ms
-	closed       atomic.Bool  // new commands are rejected
-	leaseRevoked atomic.Bool  // a leadership transfer was requested
+	term        uint64
+	leaseExpiry atomic.Int64 // ms
+	closed      atomic.Bool  // new commands are rejected
 }
 
 // proposal maps a log index to the sequence number of the entry's last record.
@@ -91,19 +93,27 @@ type proposal struct{ index, lastSeq uint64 }
 // follower is the leader's view of another replica.
 type follower struct {
 	id             uint64
-	lastContact    int64 // ms
-	ackedHeartbeat int64 // send time of the last heartbeat acknowledged in this term, ms
-	diverged       bool  // as of its last heartbeat response
+	lastContact    int64  // ms
+	ackedHeartbeat int64  // send time of the last heartbeat acknowledged in this term, ms
+	diverged       bool   // as of its last heartbeat response
+	applied        uint64 // likewise
 }
 
 // storeShard converts the index of one of the group's shards to the store's shard number.
 func (g *group) storeShard(shard int) int { return g.index*shardsPerGroup + shard }
 
-// openReplica starts a replica, closing the current one if there is one.
+// openReplica starts a replica, discarding the current one if there is one.
 func (g *group) openReplica(id uint64, log *storage, status storeStatus) error {
-	g.closeReplica()
+	g.discardReplica()
+	g.replica = replica{replicaID: id, log: log}
+	g.store = status
+	return g.startRaft()
+}
+
+// startRaft starts the Raft node of a new, restored or failed replica.
+func (g *group) startRaft() error {
 	node, err := raft.NewRawNode(&raft.Config{
-		ID: id, ElectionTick: electionTicks, HeartbeatTick: 1, Storage: log, Applied: log.applied,
+		ID: g.replicaID, ElectionTick: electionTicks, HeartbeatTick: 1, Storage: g.log, Applied: g.log.applied,
 		AsyncStorageWrites: true, MaxSizePerMsg: maxPacketBytes, MaxInflightMsgs: 256,
 		MaxCommittedSizePerReady: 16 << 20, CheckQuorum: true, PreVote: true,
 		DisableProposalForwarding: true, StepDownOnRemoval: true, Logger: g.engine.newRaftLogger(g.index),
@@ -111,12 +121,10 @@ func (g *group) openReplica(id uint64, log *storage, status storeStatus) error {
 	if err != nil {
 		return fmt.Errorf("start Raft node: %w", err)
 	}
-	g.replica = replica{
-		raft: node, replicaID: id, log: log, logState: logIntact, role: raft.StateFollower,
-		term:         log.hardState.GetTerm(),
-		passiveSince: g.engine.cfg.Clock(),
-	}
-	g.store = status
+	g.raft = node
+	g.term = g.log.hardState.GetTerm()
+	g.restoredIndex = g.log.lastPosition().Index
+	g.passiveSince = g.engine.cfg.Clock()
 	return nil
 }
 
@@ -144,19 +152,35 @@ func (g *group) persistReplica() {
 	persisted.emitRecords(g.index, g.engine.appendToWAL)
 }
 
-// closeReplica stops the replica. Its ID is not reused.
-func (g *group) closeReplica() {
+// stopRaft stops the Raft node, and keeps the log and the store. Like a crash, it forgets only what
+// has not been acknowledged.
+func (g *group) stopRaft() {
 	if g.raft == nil {
 		return
 	}
 	g.stepDown()
+	if len(g.proposed) > 0 { // the store has writes that only Raft's memory held
+		g.invalidateStore()
+	}
+	g.failWaitingWrites()
+	g.term = g.latestLeaderTerm()
+	g.raft = nil
+	g.role = raft.StateFollower
+	g.leader = raft.None
+	g.incoming = nil
+	g.catchUp = catchUpFromLog
+}
+
+// discardReplica stops the replica and drops its log. Its ID is not reused.
+func (g *group) discardReplica() {
+	g.stopRaft()
 	g.invalidateStore()
-	g.replica = replica{replicaID: g.replicaID, term: g.latestLeaderTerm()}
+	g.replica = replica{replicaID: g.replicaID, term: g.term}
 }
 
 // removeReplica stops the replica permanently and clears its shards.
 func (g *group) removeReplica() {
-	g.closeReplica()
+	g.discardReplica()
 	g.store = storeStatus{State: storeEmpty}
 	g.engine.appendToWAL(encodeStoreStatus(g.index, g.replicaID, g.store))
 	g.clearShards()
@@ -170,11 +194,15 @@ func (g *group) clearShards() {
 }
 
 // fail records an error, which may be nil, that makes the replica unusable. No more entries are
-// applied, and run closes the replica when the current event has been handled.
+// applied, and run stops the replica when the current event has been handled.
 func (g *group) fail(err error) { g.failure = cmp.Or(g.failure, err) }
 
-// run handles one event of the group, and confines a failure to its replica. The leader then finds
-// the replica unresponsive and invites this server to create a new one.
+// restartTicks is the interval at which a failed replica is restarted.
+const restartTicks = 50
+
+// run handles one event of the group, and confines a failure to its replica. The replica keeps its
+// log, because the same failure may have hit the others. It is restarted periodically, unless a
+// leader that can do without it invites this server to create a new one.
 func (g *group) run(handle func()) {
 	defer func() {
 		if r := recover(); r != nil { // the Raft library reports violated invariants by panicking
@@ -183,10 +211,13 @@ func (g *group) run(handle func()) {
 		if g.failure == nil {
 			return
 		}
-		g.engine.cfg.Log.Error("replica failed and will be rebuilt from a snapshot", "group", g.index, "error", g.failure)
+		g.engine.cfg.Log.Error("replica failed and will be restarted or rebuilt", "group", g.index, "error", g.failure)
 		g.engine.metrics.replicaFailures.Inc()
 		g.failure = nil
-		g.closeReplica()
+		g.stopRaft()
+		if g.engine.cfg.failpoints.discardEarly {
+			g.discardReplica()
+		}
 	}()
 	handle()
 }
@@ -200,16 +231,16 @@ func (g *group) tick() {
 		g.responses.expire()
 	}
 	if g.raft == nil {
+		if g.log != nil && e.ticks%restartTicks == 0 {
+			g.fail(g.startRaft())
+		}
 		return
 	}
-	// Even a suspect replica applies its committed entries. Its configuration would otherwise be
-	// that of its last snapshot, and could lack the very voters that it must wait for.
 	e.scheduleGroup(g)
-	if g.logState == logSuspect {
-		g.maybeAcceptSuspectLog()
-		return
-	}
 	g.raft.Tick()
+	if g.campaignTurn() == turnOfSelf {
+		g.fail(g.raft.Campaign())
+	}
 	g.tickIncomingSnapshot()
 	// Maintenance is staggered across groups, but runs on every tick after a change, when follow-up
 	// work is likely.
@@ -237,7 +268,8 @@ func (g *group) tickLeader(maintenanceDue bool) {
 	if maintenanceDue || !g.engine.isEligibleToLead() {
 		g.maybeTransferLeadership()
 	}
-	g.tickVerification() // last, because it may remove the replica
+	g.tickVerification()
+	g.checkHeartbeats() // last, because it may end the term
 }
 
 func (g *group) compactLog() {

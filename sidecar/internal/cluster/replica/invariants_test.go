@@ -5,7 +5,6 @@ import (
 	"reflect"
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/membership"
-	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/replica/replicapb"
 )
 
 // invariantChecker asserts the invariants of docs/internals/replication.md that concern the state of
@@ -40,7 +39,7 @@ func (c *invariantChecker) failf(node *simNode, format string, args ...any) {
 
 func (f failpoints) isSafe() bool {
 	return !f.skipQuorumWait && !f.ignoreDivergence && !f.trustWallClock && f.extraLeaseMillis == 0 &&
-		!f.transferWithReadLeases && !f.voteWithReadLeases
+		!f.transferWithReadLeases && !f.voteWithReadLeases && !f.resumeAfterTransfer && !f.leadWhenDiverged && !f.discardEarly
 }
 
 func (c *invariantChecker) checkServer(node *simNode) {
@@ -63,7 +62,7 @@ func (c *invariantChecker) checkServer(node *simNode) {
 // servesReads reports whether the replica would respond to a read without contacting a quorum.
 func (g *group) servesReads(node *simNode) bool {
 	l := g.leadership.Load()
-	return l != nil && !l.closed.Load() && !l.leaseRevoked.Load() && node.clock() < l.leaseExpiry.Load()
+	return l != nil && !l.closed.Load() && node.clock() < l.leaseExpiry.Load()
 }
 
 // checkSingleLease verifies that no later leader is active while a replica relies on its lease.
@@ -103,25 +102,5 @@ func (c *invariantChecker) checkReplicaID(node *simNode, g *group) {
 		c.replicas[g.replicaID] = life
 	} else if earlier.group == g.index && earlier != life {
 		c.failf(node, "reuses replica ID %x", g.replicaID)
-	}
-}
-
-// checkPacket verifies that suspect replicas take no part in Raft.
-func (c *invariantChecker) checkPacket(node *simNode, packet []byte) {
-	if !node.unclean {
-		return
-	}
-	err := forEachPart(packet, func(part *replicapb.PacketPart) error {
-		if part.Raft == nil {
-			return nil
-		}
-		m, err := decodeEnvelope(part.Raft)
-		if err == nil && node.engine.groups[m.group].hasSuspectLog() {
-			c.failf(node, "sent %v from the suspect replica of group %d", m.GetType(), m.group)
-		}
-		return err
-	})
-	if err != nil {
-		c.failf(node, "sent a malformed packet: %v", err)
 	}
 }

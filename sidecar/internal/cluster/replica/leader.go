@@ -181,7 +181,7 @@ func (e *Engine) registerWaiters(
 		}
 		l := leaderships[i]
 		// A command that spans groups may have changed only the others.
-		if (!changed || len(groups) > 1) && (l.leaseRevoked.Load() || now >= l.leaseExpiry.Load()) {
+		if (!changed || len(groups) > 1) && now >= l.leaseExpiry.Load() {
 			// A heartbeat sent in the same millisecond may predate the read.
 			w.minAckTime = now + 1
 		}
@@ -248,6 +248,7 @@ func (g *group) handleHeartbeatResponse(m *envelope) {
 	other := g.follower(m.GetFrom())
 	other.lastContact = g.engine.cfg.Clock()
 	other.diverged = m.diverged
+	other.applied = m.applied.Index
 	if g.role == raft.StateLeader && m.GetTerm() == g.term && m.sentAt > other.ackedHeartbeat {
 		other.ackedHeartbeat = m.sentAt
 		g.renewLease()

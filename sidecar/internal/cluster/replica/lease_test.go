@@ -1,7 +1,6 @@
 package replica
 
 import (
-	"fmt"
 	"testing"
 
 	"go.etcd.io/raft/v3"
@@ -40,39 +39,25 @@ func TestLeases_LaterTermDoesNotReleaseVotes(t *testing.T) {
 	}
 }
 
-// The target of a transfer campaigns at the last moment, and the old leader never learns of it.
-func TestLeases_LateTransferDoesNotOverlapResumedLease(t *testing.T) {
-	campaignDelay := transferTTL.Milliseconds() - 100
-	for name, tc := range map[string]struct {
-		voteDelay   int64
-		wantElected bool
-	}{
-		"vote request in time": {voteDelay: 0, wantElected: true},
-		"vote request expired": {voteDelay: 500, wantElected: false},
-	} {
-		t.Run(name, func(t *testing.T) {
-			sim := newPopulatedSimulation(t, 1, 3)
-			leader, others := sim.leaderOf(0)
-			old := &leader.engine.groups[0]
-			leader.engine.post(func() { leader.engine.draining = true })
-			for !old.transfer.requested {
-				sim.advance(1)
-			}
-			target, voter := others[0], others[1]
-			if target != sim.nodeByID(old.transfer.target) {
-				target, voter = voter, target
-			}
-			target.pausedUntil = sim.now + campaignDelay
-			sim.advance(campaignDelay - 1)
-			voter.pausedUntil = sim.now + tc.voteDelay
-			sim.blockedLinks[[2]int{target.index, leader.index}] = true
-			sim.blockedLinks[[2]int{voter.index, leader.index}] = true
-			sim.advance(tc.voteDelay + 100)
-			if elected := target.engine.groups[0].role == raft.StateLeader; elected != tc.wantElected {
-				t.Errorf("elected = %v, want %v", elected, tc.wantElected)
-			}
-			sim.advance(2000) // invariantChecker detects an overlap
-		})
+// The target of a transfer campaigns late, and the old leader never learns of it.
+func TestLeases_TransferEndsTheTerm(t *testing.T) {
+	for _, campaignDelay := range []int64{500, 900, 5000} {
+		sim := newPopulatedSimulation(t, 1, 3)
+		leader, others := sim.leaderOf(0)
+		old := &leader.engine.groups[0]
+		term := old.term
+		leader.engine.post(func() { leader.engine.draining = true })
+		sim.advanceUntil("the transfer is requested", func() bool { return old.leadership.Load() == nil })
+		leader.engine.draining = false
+		for _, node := range others {
+			node.pausedUntil = sim.now + campaignDelay
+			sim.blockedLinks[[2]int{node.index, leader.index}] = true
+		}
+		sim.advance(campaignDelay + 2000) // invariantChecker detects an overlap
+		if successor, _ := sim.leaderOf(0); old.term <= term || successor == nil || successor == leader {
+			t.Errorf("after %d ms, the old leader is in term %d, from %d; want a later one and a successor",
+				campaignDelay, old.term, term)
+		}
 	}
 }
 
@@ -99,59 +84,5 @@ func TestLeases_HeartbeatResponseEchoesOnlyItsLeadersClock(t *testing.T) {
 				t.Errorf("the follower acknowledged a heartbeat %d ms in the future", ahead)
 			}
 		})
-	}
-}
-
-// A restarted replica cannot tell the age of a transfer until a leader has synchronized its clock.
-func TestLeases_TransferRequiresSynchronizedClock(t *testing.T) {
-	for _, kind := range []pb.MessageType{pb.MsgTimeoutNow, pb.MsgVote} {
-		for _, synchronized := range []bool{true, false} {
-			t.Run(fmt.Sprintf("%v, synchronized=%v", kind, synchronized), func(t *testing.T) {
-				sim := newPopulatedSimulation(t, 1, 3)
-				leader, others := sim.leaderOf(0)
-				follower := &others[0].engine.groups[0]
-				term := follower.term
-				last := follower.log.lastPosition()
-				sender := leader
-				message := newRaftMessage(kind, &sender.engine.groups[0], follower, term)
-				if kind == pb.MsgVote {
-					sender = others[1]
-					message = newRaftMessage(kind, &sender.engine.groups[0], follower, term+1)
-					message.Index = new(last.Index)
-					message.LogTerm = new(last.Term)
-					message.Context = []byte("CampaignTransfer") // Raft's marker for a forced election
-				}
-				sentAt := follower.clock.now(others[0].clock())
-				follower.engine.post(func() {
-					follower.clock.synchronized = synchronized
-					follower.step(sender.id, envelope{sentAt: sentAt, Message: message})
-				})
-				if joinedElection := follower.term > term; joinedElection != synchronized {
-					t.Errorf("joined the election = %v, want %v", joinedElection, synchronized)
-				}
-			})
-		}
-	}
-}
-
-// Vote requests expire with the transfer that caused them, so a deposed leader's MsgTimeoutNow in
-// the same event must not lend them its timestamp.
-func TestLeases_EarlierTermDoesNotExtendTransfer(t *testing.T) {
-	sim := newPopulatedSimulation(t, 1, 3)
-	leader, others := sim.leaderOf(0)
-	target := &others[0].engine.groups[0]
-	term := target.term
-	startedAt := target.clock.now(others[0].clock())
-	timeoutNow := func(from *simNode, term uint64, sentAt int64) {
-		message := newRaftMessage(pb.MsgTimeoutNow, &from.engine.groups[0], target, term)
-		target.step(from.id, envelope{sentAt: sentAt, Message: message})
-	}
-	target.engine.post(func() {
-		timeoutNow(leader, term, startedAt)
-		timeoutNow(others[1], term-1, startedAt+60_000)
-	})
-	if target.role != raft.StateCandidate || target.timeoutNowSentAt != startedAt {
-		t.Errorf("the target is in %v for a transfer of %d ms; want a candidate for that of %d ms",
-			target.role, target.timeoutNowSentAt, startedAt)
 	}
 }

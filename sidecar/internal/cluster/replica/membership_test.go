@@ -177,6 +177,7 @@ func TestBootstrap_PreservesStandaloneData(t *testing.T) {
 	sim := newSimulation(t, 1, 3, withoutBootstrap)
 	for _, node := range sim.nodes[1:] {
 		node.store.Apply(setnx([]byte("k"), 1))
+		node.engine.groups[membership.GroupOfKey([]byte("k"))].pending.drain() // as if it had been replayed
 	}
 	sim.advance(1000)
 	if err := sim.bootstrap(sim.nodes...); err == nil || !strings.Contains(err.Error(), "both have data") {
@@ -243,20 +244,14 @@ func TestRemove_SurvivesRestartAndReturn(t *testing.T) {
 }
 
 // A failed election leaves a replica in a later term than the leader's. No Raft message tells the
-// leader so if the replica is then removed, closed or suspect.
+// leader so if the replica is then removed, or fails.
 func TestPlacement_ReachesReplicaInLaterTerm(t *testing.T) {
 	for name, silence := range map[string]func(*simulation, *simNode){
 		"removed": func(sim *simulation, node *simNode) {
 			check.Must(sim.t, sim.changeMembership(membership.Change{Remove: node.name}))
 			sim.advance(10_000)
 		},
-		"closed": func(_ *simulation, node *simNode) { node.postToReplicas((*group).closeReplica) },
-		"suspect": func(sim *simulation, node *simNode) {
-			sim.advance(100) // flushes the term
-			node.disk.synced = len(node.disk.records)
-			node.losePower()
-			node.start()
-		},
+		"failed": func(_ *simulation, node *simNode) { node.postToReplicas((*group).stopRaft) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			sim := newPopulatedSimulation(t, 1, 4)
@@ -273,9 +268,6 @@ func TestPlacement_ReachesReplicaInLaterTerm(t *testing.T) {
 			clear(sim.blockedLinks)
 			sim.advance(10_000)
 			sim.assertReplicasEqual()
-			if n := node.engine.countGroups((*group).hasSuspectLog); n > 0 {
-				t.Errorf("%d replicas are still suspect", n)
-			}
 		})
 	}
 }
@@ -399,72 +391,37 @@ func TestClusterUUID_IsolatesClusters(t *testing.T) {
 	}
 }
 
-func (node *simNode) losePower() {
-	node.kill()
-	node.disk.truncate(node.disk.synced)
-	node.unclean = true
-}
-
-func TestPowerFailure_WaitsForUnreachableVoterOrOperator(t *testing.T) {
-	for _, voterReturns := range []bool{true, false} {
-		sim := newPopulatedSimulation(t, 1, 3)
-		sim.advance(10_000) // the probe keys are synced
-		for _, node := range sim.nodes {
-			node.losePower()
-		}
-		sim.nodes[0].start()
-		sim.nodes[1].start()
-		sim.advance(70_000)
-		sim.nodes[0].requireKeyCounts("old", 0, 0)
-		if server, _ := sim.nodes[0].engine.Status().Server(sim.nodes[1].name); !server.SuspectLog {
-			t.Errorf("status = %+v, want a suspect log", server)
-		}
-		if voterReturns {
-			sim.nodes[2].start()
-		} else if resumed := sim.nodes[0].engine.AcceptDataLoss() + sim.nodes[1].engine.AcceptDataLoss(); resumed != 2*Groups {
-			t.Errorf("%d replicas resumed, want %d", resumed, 2*Groups)
-		}
-		sim.advance(25_000)
-		sim.nodes[0].requireKeyCounts("old", 0, probeKeys)
-	}
-}
-
-// Only the suspect replica and one other have the last write. However long the intact voters take to
-// elect a leader, the suspect one must not form a quorum with the voter that lacks the write.
-func TestPowerFailure_SuspectWaitsForIntactQuorum(t *testing.T) {
+// All servers lose power with unflushed records, and only a quorum returns.
+func TestPowerFailure_QuorumResumesWithoutLoss(t *testing.T) {
 	sim := newPopulatedSimulation(t, 1, 3)
-	leader, others := sim.leaderOf(0)
-	suspect, lagging := others[0], others[1]
-	synced := len(suspect.disk.records)
-	sim.blockedLinks[[2]int{leader.index, lagging.index}] = true
+	agent := sim.addAgent()
+	sim.maxFlushDelay = 5
+	sim.nodes[0].requireKeyCounts("new", probeKeys, 0)
 	write := setnx(keysInGroup(0, 1)[0], 1)
-	sim.mustExecute(leader, write)
-	suspect.disk.synced = synced
-	suspect.losePower()
-	suspect.start()
-	sim.advance(3 * suspectWaitMillis)
-	if !suspect.engine.groups[0].hasSuspectLog() {
-		t.Error("the suspect log was accepted although a quorum of intact logs exists")
+	sim.mustExecute(agent, write)
+	for _, node := range sim.nodes {
+		node.losePower()
 	}
-	clear(sim.blockedLinks)
-	sim.assertReplicasEqual()
-	if sim.mustExecute(leader, write).Applied {
-		t.Error("an acknowledged write was lost to the power failure of one server")
+	sim.nodes[1].start()
+	sim.nodes[2].start()
+	sim.advance(5000)
+	agent.requireKeyCounts("new", 0, probeKeys)
+	if sim.mustExecute(agent, write).Applied {
+		t.Error("the last acknowledged write was lost")
 	}
 }
 
-// In a power failure, two voters lose entries that the third has applied. The operator resumes
-// without it, so it must discard them when it returns.
+// Two voters are rolled back, as to a snapshot of their file systems. The third must discard the
+// entries that they have lost.
 func TestFollower_DetectsLeaderLogLoss(t *testing.T) {
 	sim := newPopulatedSimulation(t, 1, 3)
-	synced := []int{len(sim.nodes[0].disk.records), len(sim.nodes[1].disk.records)}
+	kept := []int{len(sim.nodes[0].disk.records), len(sim.nodes[1].disk.records)}
 	sim.nodes[0].requireKeyCounts("lost", probeKeys, 0)
 	sim.isolate(2)
 	for i, node := range sim.nodes[:2] {
-		node.disk.synced = synced[i]
-		node.losePower()
+		node.kill()
+		node.disk.truncate(kept[i])
 		node.start()
-		node.engine.AcceptDataLoss()
 	}
 	sim.advance(20_000)
 	sim.nodes[0].requireKeyCounts("new", probeKeys, 0)

@@ -18,17 +18,16 @@ type packetHeader struct {
 	Name              string      `cbor:"4,keyasint,omitempty"` // this, Zone and Replicas are from Config
 	Zone              string      `cbor:"5,keyasint,omitempty"`
 	Replicas          int         `cbor:"6,keyasint,omitempty"`
-	IntactVoters      uint64      `cbor:"7,keyasint,omitempty"` // bitmap of groups; see group.isIntactVoter
 }
 
 type serverFlags uint64
 
 const (
-	flagIneligible        serverFlags = 1 << iota // should not lead: draining or degraded
+	flagIneligible        serverFlags = 1 << iota // should not lead: draining or on probation
 	flagHasStandaloneData                         // see Engine.hasStandaloneData
 	flagReceivingSnapshot                         // is receiving snapshots, so it responds slowly
 	flagCatchingUp                                // see Engine.CheckCaughtUp
-	flagSuspectLog                                // has a replica in logSuspect
+	flagAwaitsOperator                            // see group.awaitsOperator
 )
 
 // item is a control message, usually about one Raft group. Exactly one pointer is set. An item of a
@@ -66,6 +65,8 @@ type leadershipNotice struct {
 	Term    uint64      `cbor:"1,keyasint,omitempty"`
 	Healthy []uint64    `cbor:"2,keyasint,omitempty"` // replica IDs; see group.isHealthy
 	Config  groupConfig `cbor:"3,keyasint"`
+	// SettledAt is the leader's applied index, or 0 unless group.isConfigSettled.
+	SettledAt uint64 `cbor:"4,keyasint,omitempty"`
 }
 
 // replicaInvite asks the receiver to create a replica.
@@ -122,7 +123,7 @@ type checksumReport struct {
 	Checksum  uint64 `cbor:"3,keyasint,omitempty"`
 }
 
-// rebuildRequest asks the receiver to discard a replica whose checksum was outvoted.
+// rebuildRequest asks the receiver to replace the store of a replica whose checksum was outvoted.
 type rebuildRequest struct {
 	Term      uint64 `cbor:"1,keyasint,omitempty"`
 	ReplicaID uint64 `cbor:"2,keyasint,omitempty"`

@@ -11,7 +11,7 @@ type metrics struct {
 	divergences        prometheus.Counter
 	snapshotsInstalled prometheus.Counter
 	replicaFailures    prometheus.Counter
-	uncleanRecoveries  prometheus.Counter
+	forcedRecoveries   prometheus.Counter
 	verifications      *prometheus.CounterVec
 	commitLatency      prometheus.Histogram
 }
@@ -32,8 +32,8 @@ func newMetrics(r prometheus.Registerer) *metrics {
 			"Replica snapshots received and installed by this server."),
 		replicaFailures: counter("coatcheck_cluster_replica_failures_total",
 			"Replicas stopped because of an error."),
-		uncleanRecoveries: counter("coatcheck_cluster_unclean_recoveries_total",
-			"Replicas that resumed after a quorum shut down uncleanly and may have lost the last second of writes."),
+		forcedRecoveries: counter("coatcheck_cluster_forced_recoveries_total",
+			"Groups that resumed after an operator accepted the loss of data."),
 		verifications: factory.NewCounterVec(prometheus.CounterOpts{
 			Name: "coatcheck_cluster_verifications_total",
 			Help: "Checksum comparisons of a group's replicas, by outcome (equal, incomplete, repaired, unresolved).",

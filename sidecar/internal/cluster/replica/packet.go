@@ -16,13 +16,14 @@ type envelope struct {
 
 	group int
 	// sentAt is the leader's clock when it sent a heartbeat, in ms; the response echoes it. In a
-	// vote response it is the group's time. In MsgTimeoutNow and the vote requests that it triggers,
-	// it is the group's time at the start of the leadership transfer.
+	// vote response it is the group's time.
 	sentAt int64
 	// offset is the group's time minus the leader's clock, in ms.
 	offset int64
 	// diverged is set in the heartbeat responses of a replica in storeDiverged.
 	diverged bool
+	// applied is the sender's last applied entry, in a vote response. A heartbeat response has its index.
+	applied position
 	// synchronized is set in a vote response whose sentAt is reliable; see groupClock.
 	synchronized bool
 }
@@ -85,6 +86,8 @@ func appendEnvelope(packet []byte, m *envelope) []byte {
 		Offset:       m.offset,
 		Message:      *message,
 		Diverged:     m.diverged,
+		AppliedIndex: m.applied.Index,
+		AppliedTerm:  m.applied.Term,
 		Synchronized: m.synchronized,
 	}}
 	packet = part.Append(packet)
@@ -102,6 +105,7 @@ func decodeEnvelope(encoded *replicapb.Envelope) (envelope, error) {
 		sentAt:       encoded.SentAt,
 		offset:       encoded.Offset,
 		diverged:     encoded.Diverged,
+		applied:      position{Index: encoded.AppliedIndex, Term: encoded.AppliedTerm},
 		synchronized: encoded.Synchronized,
 	}
 	err := proto.Unmarshal(encoded.Message, m.Message)

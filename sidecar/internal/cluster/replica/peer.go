@@ -24,9 +24,10 @@ const maxIdleOutboxBytes = 256 << 10
 // peer is this server's view of another server.
 type peer struct {
 	id            uint64
-	header        packetHeader // of its latest packet
-	encodedHeader []byte       // lets handlePacket skip decoding an unchanged header
-	lastContact   int64        // ms; 0 if there was none
+	header        packetHeader         // of its latest packet
+	encodedHeader []byte               // lets handlePacket skip decoding an unchanged header
+	lastContact   int64                // ms; 0 if there was none
+	probation     membership.Probation // according to this server
 
 	outbox []byte // encoded parts of the next packet
 	due    bool   // send a packet, even an empty one
@@ -89,11 +90,11 @@ func (e *Engine) refreshHeader() {
 	set(flagHasStandaloneData, e.hasStandaloneData())
 	set(flagReceivingSnapshot, e.ticks < e.receivingUntilTick)
 	set(flagCatchingUp, !e.hasCaughtUp)
-	set(flagSuspectLog, e.countSuspectLogs() > 0)
-	for n := range e.groups {
-		if e.groups[n].isIntactVoter() {
-			header.IntactVoters |= 1 << n
-		}
+	awaiting := e.countGroups((*group).awaitsOperator)
+	set(flagAwaitsOperator, awaiting > 0)
+	if header.Flags&^e.header.Flags&flagAwaitsOperator != 0 {
+		e.cfg.Log.Error("all reachable replicas of some groups have diverged; start the other servers, or see coatcheck cluster accept-data-loss --help",
+			"groups", awaiting)
 	}
 	if header != e.header {
 		e.header = header

@@ -19,6 +19,7 @@ const readLeaseSuspension = maintenanceTicks*Tick + time.Second
 func (e *Engine) newGrantor() *readlease.Grantor {
 	return readlease.NewGrantor(readlease.GrantorConfig{
 		FirstID: e.cfg.Random.Uint64(), Clock: e.cfg.Clock, LeaderUntil: e.readLeaseLimit, Send: e.cfg.SendLeases,
+		Probation: e.cfg.Probation,
 		OnSettled: func(group int, seq uint64) { e.groups[group].invalidations.release(seq, 0) },
 	})
 }
@@ -29,7 +30,7 @@ func (e *Engine) ReadLeases() *readlease.Grantor { return e.readLeases }
 // readLeaseLimit returns the time by which a read lease on the group must end, or 0.
 func (e *Engine) readLeaseLimit(group int) int64 {
 	l := e.groups[group].leadership.Load()
-	if l == nil || l.closed.Load() || l.leaseRevoked.Load() {
+	if l == nil || l.closed.Load() {
 		return 0
 	}
 	return l.leaseExpiry.Load()

@@ -311,6 +311,30 @@ func TestReadLeases_FailedAgentDelaysWriteByAtMostOneLease(t *testing.T) {
 	}
 }
 
+// The agent is paused for 300 ms in every second, and reads the key again whenever it runs.
+func TestReadLeases_StutteringAgentDelaysOnlyOneWrite(t *testing.T) {
+	f := newCacheFixture(t, 2, func(sim *simulation) { sim.probation = testProbation })
+	stuttering, delayed := f.agents[0], 0
+	for range 8 {
+		stuttering.pausedUntil = f.now + 300
+		if f.write("value") > 100 {
+			delayed++
+		}
+		for range 4 {
+			f.advance(500)
+			for _, agent := range f.agents {
+				agent.readCached(f.key, func(string, error) {})
+			}
+		}
+		f.advance(100)
+	}
+	if hits := f.countHits(); delayed != 1 || hits != 1 {
+		t.Errorf("%d writes were delayed, and %d agents use their cache; want 1 and 1", delayed, hits)
+	}
+	f.advance(testProbation.Milliseconds())
+	f.warmUp()
+}
+
 func TestReadLeases_SessionsDoNotWaitForInvalidations(t *testing.T) {
 	f := newCacheFixture(t, 1)
 	f.agents[0].kill()

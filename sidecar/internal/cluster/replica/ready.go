@@ -17,24 +17,27 @@ func (g *group) advance() {
 		return
 	}
 	g.proposePending()
-	if l := g.leadership.Load(); l != nil && g.transfer.target != 0 {
-		g.advanceTransfer(l)
-	}
 	g.handleReady()
 	g.probing = false
+	if l := g.leadership.Load(); l != nil && g.transfer.target != 0 {
+		g.advanceTransfer(l)
+	} else if g.isDivergedLeader() {
+		g.offerLeadership()
+	}
 }
 
 // flushProposals appends all buffered records to the log. It returns the status of a snapshot of
 // the shards that was completed before the call, which is diverged if a write could not be logged.
 func (g *group) flushProposals() storeStatus {
-	if g.raft == nil {
+	if g.raft != nil {
+		g.handleReady() // may step down
+	}
+	if g.log == nil || !g.proposePending() {
 		return storeStatus{State: storeDiverged}
 	}
-	g.handleReady() // may step down
-	if !g.proposePending() {
-		return storeStatus{State: storeDiverged}
+	if g.raft != nil {
+		g.handleReady()
 	}
-	g.handleReady()
 	if g.store.State == storeConsistent && g.store.Ahead.Index < g.log.applied {
 		return consistentUpTo(g.log.positionAt(g.log.applied))
 	}
@@ -80,7 +83,9 @@ func (g *group) handleStateChange(s *raft.SoftState, hard *pb.HardState) {
 	}
 	g.leader = s.Lead
 	if g.role == raft.StateLeader {
-		g.leaderState = leaderState{outgoing: make(map[uint64]outgoingSnapshot)}
+		g.leaderState = leaderState{
+			outgoing: make(map[uint64]outgoingSnapshot), acceptsDataLoss: g.engine.cfg.failpoints.leadWhenDiverged,
+		}
 		g.clock.synchronized = true // it now defines the group's time
 		g.engine.metrics.elections.Inc()
 	}
@@ -154,7 +159,6 @@ func (g *group) handleStorageAppend(m *pb.Message) {
 // appendEntries adds entries to the log and the WAL, overwriting any conflicting suffix.
 func (g *group) appendEntries(entries []*pb.Entry) {
 	g.persistClock(time.Second.Milliseconds())
-	g.log.append(entries)
 	for _, e := range entries {
 		if g.store.isOverwrittenBy(positionOf(e)) {
 			g.markDiverged("uncommitted entries overwritten by a new leader")
@@ -174,6 +178,7 @@ func (g *group) appendEntries(entries []*pb.Entry) {
 			g.store = consistentUpTo(g.lastLocalEntry)
 		}
 	}
+	g.log.append(entries) // last, so that a replica that fails never has more than its WAL
 }
 
 // handleCommit releases the responses that depend on entries up to index.
@@ -241,39 +246,27 @@ func (g *group) applyConfChange(e *pb.Entry) error {
 	}
 	g.log.conf = g.raft.ApplyConfChange(change)
 	g.confChangedTick = g.engine.ticks
+	g.configIndex = e.GetIndex()
 	return nil
 }
 
 // maybeActivateLeader lets an elected leader execute commands once it has applied all entries of
-// earlier terms. A diverged leader first tries to transfer leadership to a caught-up voter.
+// earlier terms.
 func (g *group) maybeActivateLeader() {
 	if g.role != raft.StateLeader || g.termStartIndex == 0 || g.log.applied < g.termStartIndex ||
 		g.leadership.Load() != nil {
 		return
 	}
 	g.proposePending() // records left over from an earlier term mark the replica diverged
-	switch now := g.engine.cfg.Clock(); {
+	switch {
 	case !g.isDiverged():
 		g.waiters.release(g.pending.lastSeq.Load(), 0)
-	case g.transfer.startedAt == 0:
-		g.transfer.startedAt = now
-		for _, id := range g.log.conf.GetVoters() {
-			if id != g.replicaID && g.progress(id).Match >= g.termStartIndex {
-				g.raft.TransferLeader(id)
-				break
-			}
-		}
-		return
-	case now-g.transfer.startedAt <= leaseResumeDelay.Milliseconds():
-		return
+	case g.acceptsDataLoss:
+		g.proposeStore()
 	default:
-		// The transfer failed. Make this store authoritative by replicating all its shards.
-		g.store = consistentUpTo(position{})
-		g.invalidateResponses()
-		for shard := range shardsPerGroup {
-			g.pending.add(shard, g.engine.cfg.Store.AppendSnapshot(nil, g.storeShard(shard)))
-		}
+		return // see offerLeadership
 	}
+	g.acceptsDataLoss = false
 	g.leadership.Store(&leadership{term: g.term})
 	g.activatedTick = g.engine.ticks
 	g.renewLease()
@@ -310,6 +303,10 @@ func (g *group) invalidateStore() {
 	g.store = storeStatus{State: storeDiverged}
 	g.lastLocalEntry = position{}
 	g.snapshotIndex = 0
+	g.failWaitingWrites()
+}
+
+func (g *group) failWaitingWrites() {
 	g.proposed = nil
 	g.uncommitted = nil
 	g.waiters.fail(errLeadershipLost, func(waiter) bool { return true })

@@ -107,8 +107,9 @@ func (g *group) proposeConfChange(changes ...*pb.ConfChangeSingle) {
 
 // inviteServers asks the placed servers whose replica is missing or unresponsive to create one.
 func (g *group) inviteServers() {
-	// A server discards a suspect log when it accepts, so the group must not depend on that log.
-	if !g.hasQuorum(g.log.conf.GetVoters()) {
+	// A server discards a failed replica when it accepts, so the group must not depend on its log.
+	hasAppliedEntries := func(id uint64) bool { return g.isResponsive(id) && g.progress(id).Match >= g.log.applied }
+	if !isQuorum(g.log.conf.GetVoters(), hasAppliedEntries) {
 		return
 	}
 	for _, server := range g.placedServers() {
@@ -119,7 +120,7 @@ func (g *group) inviteServers() {
 }
 
 // latestLeaderTerm returns the term before which leaders are ignored as deposed. It disregards
-// elections that have no known winner: if the replica is then removed, closed or suspect, the
+// elections that have no known winner: if the replica is then removed or fails, the
 // leader never learns of their terms.
 func (g *group) latestLeaderTerm() uint64 {
 	if g.raft != nil && g.leader == raft.None {
@@ -133,7 +134,7 @@ func (g *group) handleInvite(from uint64, invite *replicaInvite) {
 	if invite.Term < g.latestLeaderTerm() {
 		return
 	}
-	if g.raft == nil || g.logState == logSuspect {
+	if g.raft == nil {
 		id := membership.ReplicaID(g.engine.id, g.engine.cfg.Random.Uint64())
 		// The first entry is never in a log, so the replica starts by installing a snapshot.
 		if err := g.openReplica(id, newStorage(logBase{}), consistentUpTo(position{})); err != nil {
@@ -196,12 +197,23 @@ func (g *group) isHealthy(id uint64) bool {
 	return p.State == tracker.StateReplicate && p.Match+maxLag >= g.log.applied
 }
 
+// isConfigSettled reports whether a quorum has applied the configuration. No election can then need
+// a replica that is not in it, because that quorum tells any candidate; see learnCommit.
+func (g *group) isConfigSettled() bool {
+	index := max(g.termStartIndex, g.configIndex)
+	hasApplied := func(id uint64) bool { return id == g.replicaID || g.follower(id).applied >= index }
+	return len(g.log.conf.GetVotersOutgoing()) == 0 && isQuorum(g.log.conf.GetVoters(), hasApplied)
+}
+
 // broadcastLeadership sends a leadershipNotice to every connected server.
 func (g *group) broadcastLeadership() {
 	if !g.holdsLease() {
 		return
 	}
 	notice := leadershipNotice{Term: g.term, Config: newGroupConfig(g.log.conf)}
+	if g.isConfigSettled() || g.engine.cfg.failpoints.discardEarly {
+		notice.SettledAt = g.log.applied
+	}
 	for _, id := range replicasOf(g.log.conf) {
 		if g.isHealthy(id) {
 			notice.Healthy = append(notice.Healthy, id)
@@ -222,9 +234,6 @@ type receivedNotice struct {
 
 func (g *group) recordNotice(leader uint64, notice leadershipNotice) {
 	g.notice = receivedNotice{notice, leader, g.engine.ticks}
-	if g.logState == logAccepted && slices.Contains(notice.Healthy, g.replicaID) {
-		g.logState = logIntact // whatever was lost is no longer part of the group's history
-	}
 }
 
 // hasRecentNotice reports whether the group has a leader that is in contact with this server.
@@ -235,20 +244,20 @@ func (g *group) hasRecentNotice() bool {
 // joinTimeoutMillis is how long a new replica waits to be added to the configuration.
 const joinTimeoutMillis = 10_000
 
-// handleLeadershipNotice records a notice, and removes the local replica if the configuration no
-// longer includes this server.
+// handleLeadershipNotice records a notice, and removes the local replica once a settled
+// configuration no longer includes this server.
 func (g *group) handleLeadershipNotice(from uint64, notice *leadershipNotice) {
 	if notice.Term < g.latestLeaderTerm() {
 		return
 	}
 	e := g.engine
 	g.recordNotice(from, *notice)
-	if g.hasSuspectLog() {
-		g.passiveSince = e.cfg.Clock()
+	if g.store.State == storeEmpty || notice.SettledAt == 0 || replicaOnServer(e.id, replicasOf(notice.Config.toRaft())) != 0 {
+		return
 	}
-	joining := g.raft != nil && g.log.applied == 0 && g.logState == logIntact &&
-		e.cfg.Clock()-g.passiveSince < joinTimeoutMillis
-	if g.store.State != storeEmpty && !joining && replicaOnServer(e.id, replicasOf(notice.Config.toRaft())) == 0 {
+	isJoining := g.raft != nil && g.log.applied == 0 && e.cfg.Clock()-g.passiveSince < joinTimeoutMillis
+	isNoticeStale := g.log != nil && notice.SettledAt < g.log.applied // it may predate the replica's join
+	if !isJoining && !isNoticeStale {
 		g.removeReplica()
 	}
 }

@@ -107,7 +107,7 @@ func (node *simNode) isAtAppliedIndex(group int) bool {
 		return false
 	}
 	g := &node.engine.groups[group]
-	if !g.isConfigured() || g.logState == logSuspect || g.pending.hasRecords() || len(g.proposed) > 0 {
+	if !g.isConfigured() || g.pending.hasRecords() || len(g.proposed) > 0 {
 		return false
 	}
 	return g.isExactAt(g.log.applied)

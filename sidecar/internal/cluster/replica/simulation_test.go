@@ -153,18 +153,37 @@ var simFaults = []fault{
 		node.start()
 		return func() {}
 	}},
-	{"power failure", dataLossFault(func(node *simNode) {
-		node.disk.truncate(node.disk.synced)
-		node.unclean = true
-	})},
-	{"disk loss", dataLossFault((*simNode).replaceDisk)},
-	{"panic", func(sim *simulation) func() {
+	{"power failure", func(sim *simulation) func() { // of any number of servers, usually a majority
+		var failed []*simNode
+		for _, node := range sim.nodes {
+			if node.engine != nil && sim.random.IntN(4) != 0 {
+				node.losePower()
+				failed = append(failed, node)
+			}
+		}
+		return func() {
+			for _, node := range failed {
+				node.start()
+			}
+		}
+	}},
+	{"disk loss", func(sim *simulation) func() {
 		if !sim.canTolerateDataLoss() {
 			return nil
 		}
-		e := sim.randomServer().engine
+		node := sim.randomServer()
+		node.kill()
+		node.replaceDisk()
+		return node.start
+	}},
+	{"panic", func(sim *simulation) func() { // a deterministic bug hits several replicas of a group
 		for range Groups / 4 {
-			e.post(func() { e.groups[sim.random.IntN(Groups)].run(func() { panic("injected by test") }) })
+			group := sim.random.IntN(Groups)
+			for _, node := range sim.nodes {
+				if node.engine != nil && sim.random.IntN(2) == 0 {
+					node.panicInGroup(group)
+				}
+			}
 		}
 		return func() {}
 	}},
@@ -208,17 +227,9 @@ func (sim *simulation) canTolerateClockStep() bool {
 	return true
 }
 
-// dataLossFault returns an injector that kills a node and destroys some of its data.
-func dataLossFault(lose func(*simNode)) func(*simulation) func() {
-	return func(sim *simulation) func() {
-		if !sim.canTolerateDataLoss() {
-			return nil
-		}
-		node := sim.randomServer()
-		node.kill()
-		lose(node)
-		return node.start
-	}
+func (node *simNode) panicInGroup(group int) {
+	e := node.engine
+	e.post(func() { e.groups[group].run(func() { panic("injected by test") }) })
 }
 
 // maxClientNodes limits the nodes that run workloads. Agents are preferred.
@@ -257,6 +268,7 @@ func (sim *simulation) runHistory(ms int64, faults []fault) (violations []string
 	expiryViolations := sim.startExpiryWorkloads(&stopped)
 	sim.maxDelay = []int64{2, 10, 40}[sim.random.IntN(3)]
 	sim.stalls = sim.random.IntN(2) == 0
+	sim.maxFlushDelay = []int64{1, 5, 20}[sim.random.IntN(3)]
 	sim.setVerifyInterval(20 * time.Second)
 	var heals []func()
 	for until := sim.now + ms; sim.now < until; {
@@ -483,7 +495,7 @@ func TestLeadershipTransfer_NoUnknownOutcomes(t *testing.T) {
 
 // Flushes take 3 s on one node while another restarts. The two healthy nodes must serve all keys.
 func TestSlowDisk_DoesNotBlockHealthyNodes(t *testing.T) {
-	sim := newSimulation(t, 1, 3)
+	sim := newSimulation(t, 1, 3, func(sim *simulation) { sim.probation = testProbation })
 	sim.awaitConvergence()
 	sim.nodes[2].disk.latency = 3000
 	sim.advance(3000)
@@ -541,8 +553,8 @@ func TestDivergence_QuorumIsRebuilt(t *testing.T) {
 }
 
 // Both surviving replicas have diverged, one needs a snapshot, and the network drops packets.
-func TestDivergence_RecoversWithoutConsistentReplica(t *testing.T) {
-	for seed := range uint64(5) {
+func TestDivergence_WaitsForOperatorWithoutConsistentReplica(t *testing.T) {
+	for seed := range uint64(3) {
 		sim := newSimulation(t, seed, 3, func(sim *simulation) { sim.failpoints.compactEagerly = true })
 		sim.awaitConvergence()
 		sim.isolate(2)
@@ -552,11 +564,19 @@ func TestDivergence_RecoversWithoutConsistentReplica(t *testing.T) {
 		sim.nodes[0].kill()
 		sim.advance(3000)
 		for _, node := range sim.nodes[1:] {
-			for _, g := range node.engine.allGroups() {
-				g.markDiverged("injected by test")
-			}
+			node.postToReplicas(func(g *group) { g.markDiverged("injected by test") })
 		}
 		clear(sim.blockedLinks)
+		sim.advance(30_000)
+		sim.nodes[2].requireKeyCounts("k", 0, 0)
+		server, _ := sim.nodes[2].engine.Status().Server(sim.nodes[1].name)
+		if !server.AwaitsOperator || !strings.Contains(sim.log.String(), "accept-data-loss") {
+			t.Errorf("status = %+v, want a request for the operator there and in the log", server)
+		}
+
+		if resumed := sim.nodes[1].engine.AcceptDataLoss() + sim.nodes[2].engine.AcceptDataLoss(); resumed != Groups {
+			t.Errorf("%d groups resumed, want %d", resumed, Groups)
+		}
 		sim.lossRate = 0.1
 		sim.advance(30_000)
 		sim.lossRate = 0
@@ -686,7 +706,7 @@ func TestExecute_ConfirmsLeadershipOfGroupsThatBatchOnlyReads(t *testing.T) {
 	terms := leader.engine.LocalState().Terms
 	other := 1 + slices.IndexFunc(terms[1:], func(term uint64) bool { return term != 0 })
 	read := &leader.engine.groups[other]
-	read.leadership.Load().leaseRevoked.Store(true)
+	leader.engine.cfg.failpoints.stall = func() { read.leadership.Load().leaseExpiry.Store(0) }
 	_, future, err := leader.engine.Execute(&command.Batch{Commands: []command.Command{
 		setnx(keysInGroup(0, 1)[0], 1),
 		&command.Get{Header: command.ForKey(simKeyspace, keysInGroup(other, 1)[0])},

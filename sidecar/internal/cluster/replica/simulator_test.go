@@ -36,6 +36,8 @@ type simulation struct {
 	replicas                int
 	zones                   int // servers are assigned to zones in turn
 	verifyInterval          time.Duration
+	probation               time.Duration
+	maxFlushDelay           int64           // of a healthy disk, ms; 0 makes flushes synchronous
 	pace                    int64           // multiplies the pauses of the workloads
 	manualBootstrap         bool            // newSimulation does not bootstrap the cluster
 	blockedLinks            map[[2]int]bool // from, to
@@ -68,12 +70,12 @@ type simNode struct {
 	incarnation int   // incremented on every start
 	pausedUntil int64 // ms
 	skew        int64 // clock offset, ms
+	linkDelay   int64 // added to the latency of all its messages, ms
 	removed     bool  // removed from the cluster and stopped
 
 	traffic int // bytes sent and received
 
-	wipes   int  // calls of replaceDisk
-	unclean bool // recovering from a power failure
+	wipes int // calls of replaceDisk
 }
 
 type simEvent struct {
@@ -115,7 +117,7 @@ func newSimulation(t testing.TB, seed uint64, nodes int, options ...func(*simula
 	sim := &simulation{
 		t: t, random: rand.New(rand.NewPCG(seed, 1)), now: 1_000_000_000, blockedLinks: make(map[[2]int]bool),
 		maxDelay: 2, maxResponseDelay: 1,
-		replicas: 3, zones: 1, pace: 1, log: new(strings.Builder), eventCounts: make(map[string]int),
+		probation: time.Second, replicas: 3, zones: 1, pace: 1, log: new(strings.Builder), eventCounts: make(map[string]int),
 		effective: make(map[command.Op]int), sweep: (*simNode).sweep,
 		limits: store.Limits{Tenants: map[string]int64{opKeyspace.Tenant: opMemoryLimit}, Eviction: store.AllKeysLRU},
 	}
@@ -226,7 +228,7 @@ func (node *simNode) startEngine() {
 	node.store = store.New(sim.limits)
 	node.engine = New(Config{
 		Name: node.name, Zone: fmt.Sprint("zone", node.index%sim.zones), Replicas: sim.replicas,
-		VerifyInterval: sim.verifyInterval, Store: node.store, UncleanShutdown: node.unclean, Disk: node.disk,
+		VerifyInterval: sim.verifyInterval, Store: node.store, Probation: sim.probation, Disk: node.disk,
 		Clock: node.clock, Random: rand.NewChaCha8(seed), failpoints: sim.failpoints,
 		Send: node.send, SendLeases: node.sendLeaseResponse, ConnectedServers: node.connectedServers,
 		OnLeadership: func() {
@@ -245,7 +247,6 @@ func (node *simNode) startEngine() {
 		}
 	}
 	node.engine.Start()
-	node.disk.synced = node.disk.flushed
 }
 
 // simLog collects a node's log lines with virtual timestamps.
@@ -276,10 +277,6 @@ func (node *simNode) tickServer(ticks int) {
 	if ticks%routing.HeartbeatTicks == 0 {
 		node.runUnlessPaused(node.broadcastView)
 	}
-	if node.sim.random.IntN(10) == 0 && !node.disk.full { // about once a second
-		node.disk.synced = node.disk.flushed
-	}
-	node.unclean = node.unclean && node.engine.HasSuspectLogs()
 	node.sim.invariants.checkServer(node)
 }
 
@@ -321,6 +318,22 @@ func (node *simNode) kill() {
 	d.truncate(d.flushed + node.sim.random.IntN(len(d.records)-d.flushed+1))
 }
 
+// losePower is like kill, but none of the unflushed records survive.
+func (node *simNode) losePower() {
+	node.disk.truncate(node.disk.flushed)
+	node.kill()
+}
+
+// advanceUntil runs the simulation until done returns true, for at most a minute.
+func (sim *simulation) advanceUntil(what string, done func() bool) {
+	sim.t.Helper()
+	for deadline := sim.now + 60_000; !done(); sim.advance(1) {
+		if sim.now > deadline {
+			sim.t.Fatalf("timed out waiting until %s\n%s", what, sim.logTail())
+		}
+	}
+}
+
 // restartAll crashes and restarts all running servers at the same instant.
 func (sim *simulation) restartAll() {
 	for _, node := range sim.nodes {
@@ -351,7 +364,6 @@ func (sim *simulation) nodeByID(id uint64) *simNode {
 
 func (node *simNode) send(to uint64, packet []byte) {
 	node.sim.packets++
-	node.sim.invariants.checkPacket(node, packet)
 	if other := node.sim.nodeByID(to); other != nil {
 		packet = slices.Clone(packet)
 		node.transmit(other, len(packet), func() { other.engine.Receive(node.id, packet) })
@@ -378,7 +390,7 @@ func (node *simNode) transmit(to *simNode, size int, receive func()) {
 			receive()
 		}
 	}
-	sim.schedule(1+sim.random.Int64N(sim.maxDelay), deliver)
+	sim.schedule(1+node.linkDelay+to.linkDelay+sim.random.Int64N(sim.maxDelay), deliver)
 }
 
 // newRaftMessage returns a message between two replicas, for tests that inject it with group.step.
@@ -394,8 +406,7 @@ func (sim *simulation) isBlocked(from, to *simNode) bool {
 type simDisk struct {
 	node                *simNode
 	records             [][]byte
-	flushed             int // records that survive a process crash
-	synced              int // records that survive a power failure
+	flushed             int // records that survive a power failure
 	latency             int64
 	full                bool
 	snapshotIncarnation int // incarnation that is writing a snapshot, or 0
@@ -405,14 +416,13 @@ type simDisk struct {
 func (d *simDisk) truncate(n int) {
 	d.records = d.records[:n]
 	d.flushed = n
-	d.synced = min(n, d.synced)
 }
 
 func (d *simDisk) Append(record []byte) { d.records = append(d.records, slices.Clone(record)) }
 
 func (d *simDisk) Flush(done func()) bool {
 	d.node.sim.flushes++
-	if d.latency == 0 && !d.full {
+	if d.latency == 0 && d.node.sim.maxFlushDelay == 0 && !d.full {
 		d.flushed = len(d.records)
 		return true
 	}
@@ -425,7 +435,11 @@ func (d *simDisk) Flush(done func()) bool {
 }
 
 func (d *simDisk) scheduleFlush(done func(), incarnation int) {
-	d.node.sim.schedule(max(d.latency, 50), func() {
+	delay := d.latency + d.node.sim.random.Int64N(d.node.sim.maxFlushDelay+1)
+	if d.full {
+		delay = Tick.Milliseconds()
+	}
+	d.node.sim.schedule(delay, func() {
 		switch {
 		case d.node.incarnation != incarnation || d.node.engine == nil:
 		case d.full:
@@ -461,7 +475,6 @@ func (d *simDisk) snapshot() {
 			d.records = append(all, d.records[before:]...)
 			d.compacted += before - len(all)
 			d.flushed = len(d.records)
-			d.synced = len(all)
 			d.snapshotIncarnation = 0
 		}
 	}
@@ -477,7 +490,7 @@ func (sim *simulation) canTolerateDataLoss() bool {
 			if node.removed {
 				continue
 			}
-			if node.engine == nil || node.unclean {
+			if node.engine == nil {
 				return false
 			}
 			g := &node.engine.groups[n]
@@ -525,8 +538,8 @@ func (sim *simulation) pendingConvergence() string {
 					continue
 				}
 				if g := &node.engine.groups[n]; g.raft != nil {
-					details += fmt.Sprintf("; node %d: %x %v, log state %v, diverged %v, receiving snapshot %v, %v",
-						node.index, g.replicaID, g.role, g.logState, g.isDiverged(), g.incoming != nil, g.raft.Status())
+					details += fmt.Sprintf("; node %d: %x %v, diverged %v, receiving snapshot %v, %v",
+						node.index, g.replicaID, g.role, g.isDiverged(), g.incoming != nil, g.raft.Status())
 				} else {
 					details += fmt.Sprintf("; node %d: %x closed", node.index, g.replicaID)
 				}

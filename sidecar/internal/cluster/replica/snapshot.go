@@ -53,7 +53,8 @@ func (g *group) tickIncomingSnapshot() {
 	case g.raft == nil:
 	case in == nil:
 		// A leader that is not active yet may itself have diverged.
-		if hasLeader && (g.catchUp == catchUpFromSnapshot || g.isDiverged() && g.notice.Term == g.term) &&
+		needsSnapshot := g.catchUp == catchUpFromSnapshot || g.isDiverged() && g.notice.Term == g.term
+		if hasLeader && needsSnapshot && !g.engine.isDiskStalled() &&
 			g.engine.countGroups(func(g *group) bool { return g.incoming != nil }) < maxIncomingSnapshots {
 			g.incoming = &incomingSnapshot{id: uint64(now), term: g.term, lastProgress: now}
 			g.requestSnapshotChunk()
@@ -96,7 +97,8 @@ func (g *group) handleSnapshotRequest(to uint64, req *snapshotRequest) {
 		responses = g.responses.snapshot() // first, so that the status covers it
 		status = g.flushProposals()
 	}
-	if g.raft == nil || g.role != raft.StateLeader || req.Term != g.term || req.Applied > g.log.applied {
+	isLeading := g.raft != nil && g.role == raft.StateLeader && g.termStartIndex != 0
+	if !isLeading || g.isDivergedLeader() || req.Term != g.term || req.Applied > g.log.applied {
 		return
 	}
 	out := g.outgoing[to]

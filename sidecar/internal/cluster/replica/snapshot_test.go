@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 	"github.com/coatcheck/coatcheck/sidecar/internal/store"
@@ -112,7 +113,7 @@ func TestSnapshot_ConcurrentWritesSurviveRestart(t *testing.T) {
 // than those entries, and the entries in between never arrive.
 func TestSnapshot_SkipsOlderEntries(t *testing.T) {
 	sim := newSimulation(t, 1, 3)
-	sim.awaitConvergence()
+	sim.awaitBalance(5 * time.Second)
 	leader, others := sim.leaderOf(0)
 	key := keysInGroup(0, 1)[0]
 	node := others[0]
@@ -193,7 +194,7 @@ func TestReplica_RebuiltAfterFailure(t *testing.T) {
 				t.Error("key was lost")
 			}
 			if n := strings.Count(sim.log.String(),
-				`replica failed and will be rebuilt from a snapshot" group=0`); n != 1 {
+				`replica failed and will be restarted or rebuilt" group=0`); n != 1 {
 				t.Errorf("failure was logged %d times, want 1:\n%s", n, sim.logTail())
 			}
 			for n, g := range node.engine.allGroups() {

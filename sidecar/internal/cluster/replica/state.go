@@ -16,9 +16,9 @@ const (
 
 	// storeDiverged means that the shards may hold writes that are in no log, or part of a snapshot.
 	// A replica enters it when it loses leadership with unproposed writes, when a new leader
-	// overwrites entries that it has executed, and when it starts to install a snapshot. It leaves
-	// it by finishing an installation; see also maybeActivateLeader.
-	// Invariant: a diverged replica executes no commands.
+	// overwrites entries that it has executed, when its checksum is outvoted, and when it starts to
+	// install a snapshot. It leaves it by finishing an installation; see also Engine.AcceptDataLoss.
+	// Invariant: a diverged replica executes no commands and supplies no snapshots.
 	storeDiverged
 )
 
@@ -37,24 +37,6 @@ func consistentUpTo(ahead position) storeStatus {
 func (s storeStatus) isOverwrittenBy(entry position) bool {
 	return s.State == storeConsistent && entry.Index <= s.Ahead.Index && entry.Term > s.Ahead.Term
 }
-
-// logState describes whether a replica's log can be trusted.
-type logState uint8
-
-const (
-	// logIntact means that the log has every entry that the replica acknowledged.
-	logIntact logState = iota
-
-	// logSuspect means that a power failure may have removed acknowledged entries or a vote. If the
-	// other voters elect a leader, it replaces the replica. Otherwise see maybeAcceptSuspectLog.
-	// Invariant: a suspect replica neither sends nor processes Raft messages.
-	logSuspect
-
-	// logAccepted means that a suspect log is in use again, because the group has no quorum without
-	// it. The replica delays its campaigns, so that one with an intact log wins if it can. It
-	// becomes intact when it has caught up with a leader.
-	logAccepted
-)
 
 // catchUpMode describes how a follower obtains the entries that it lacks.
 type catchUpMode uint8

@@ -71,13 +71,6 @@ func (g *group) dependsOnThisServer() bool {
 	return false
 }
 
-// HasSuspectLogs reports whether any replica has yet to recover from an unclean shutdown.
-func (e *Engine) HasSuspectLogs() bool {
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	return e.countSuspectLogs() > 0
-}
-
 // LocalState returns this server's part in routing. It does not block.
 func (e *Engine) LocalState() routing.LocalState {
 	state := routing.LocalState{ClusterUUID: *e.uuid.Load(), Electing: e.electing.Load()}
@@ -95,7 +88,7 @@ func (e *Engine) refreshElecting() {
 	var electing uint64
 	for _, g := range e.allGroups() {
 		hasLeader := g.leader != raft.None && g.notice.Term == g.term
-		if g.raft != nil && g.logState != logSuspect && !hasLeader && isQuorum(g.log.conf.GetVoters(), e.isOnLiveServer) {
+		if g.raft != nil && !hasLeader && isQuorum(g.log.conf.GetVoters(), e.isOnLiveServer) {
 			electing |= 1 << g.index
 		}
 	}
@@ -120,10 +113,10 @@ type ServerStatus struct {
 	Alive bool        `cbor:"4,keyasint,omitempty"`
 	// SinceContact is the time since its last packet, or negative if there was none.
 	SinceContact time.Duration `cbor:"5,keyasint,omitempty"`
-	// Ineligible means that it is draining or degraded by a slow disk, so it should not lead.
+	// Ineligible means that it is draining or on probation, so it should not lead.
 	Ineligible bool `cbor:"6,keyasint,omitempty"`
-	// SuspectLog means that it has replicas that may have lost writes in a power failure.
-	SuspectLog bool `cbor:"7,keyasint,omitempty"`
+	// AwaitsOperator means that it was elected in groups whose reachable replicas have all diverged.
+	AwaitsOperator bool `cbor:"7,keyasint,omitempty"`
 
 	Leaders int `cbor:"8,keyasint,omitempty"`  // groups that it leads
 	Voters  int `cbor:"9,keyasint,omitempty"`  // groups in which it votes
@@ -190,7 +183,7 @@ func (e *Engine) serverStatus(id uint64) ServerStatus {
 	header := e.headerOf(id)
 	s := ServerStatus{
 		Name: e.nameOf(id), Zone: header.Zone, State: ServerNonMember, Alive: e.isReachable(id),
-		Ineligible: header.Flags&flagIneligible != 0, SuspectLog: header.Flags&flagSuspectLog != 0,
+		Ineligible: header.Flags&flagIneligible != 0, AwaitsOperator: header.Flags&flagAwaitsOperator != 0,
 	}
 	if id != e.id {
 		s.SinceContact = -1

@@ -12,8 +12,8 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/membership"
 )
 
-// campaignDelayMillis is how long a replica with a diverged store or an accepted log suppresses its
-// vote requests, so that a healthy replica wins if it can.
+// campaignDelayMillis is how long a diverged replica suppresses its vote requests, so that a
+// consistent replica wins if it can.
 const campaignDelayMillis = 5_000
 
 // activationTimeoutMillis is how long a diverged replica withholds acknowledgments from a leader
@@ -33,11 +33,11 @@ func (g *group) sendMessage(m envelope) {
 			m.sentAt = g.heartbeatSentAt
 		}
 		m.diverged = g.isDiverged()
-	case pb.MsgTimeoutNow:
-		m.sentAt = g.transfer.startedAt + g.clock.offset.Load()
+		m.applied = position{Index: g.log.applied}
 	case pb.MsgPreVoteResp, pb.MsgVoteResp:
 		m.sentAt = g.clock.now(now)
 		m.synchronized = g.clock.synchronized
+		m.applied = g.log.positionAt(g.log.applied)
 	case pb.MsgApp:
 		if len(m.GetEntries()) == 0 && !g.probing && g.progress(m.GetTo()).State == tracker.StateReplicate {
 			return // the next heartbeat carries the commit index
@@ -48,8 +48,10 @@ func (g *group) sendMessage(m envelope) {
 			return // the quorum should consist of replicas that are able to lead
 		}
 	case pb.MsgPreVote, pb.MsgVote:
-		m.sentAt = g.timeoutNowSentAt
-		if (g.isDiverged() || g.logState == logAccepted) && now-g.passiveSince < campaignDelayMillis {
+		if g.isDiverged() && now-g.passiveSince < campaignDelayMillis {
+			return
+		}
+		if m.GetType() == pb.MsgPreVote && g.campaignTurn() == turnOfOther {
 			return
 		}
 	}
@@ -70,7 +72,7 @@ func (g *group) progress(id uint64) (progress tracker.Progress) {
 // step filters a message from another replica and passes it to Raft.
 func (g *group) step(from uint64, m envelope) {
 	misaddressed := m.GetTo() != g.replicaID || membership.ServerOf(m.GetFrom()) != from
-	if g.raft == nil || g.logState == logSuspect || misaddressed {
+	if g.raft == nil || misaddressed {
 		return
 	}
 	if m.GetTerm() == 0 {
@@ -105,6 +107,7 @@ func (g *group) admit(m *envelope) bool {
 		if !g.engine.cfg.failpoints.trustWallClock {
 			g.clock.syncToVoter(m.sentAt, m.synchronized, g.engine.cfg.Clock())
 		}
+		g.learnCommit(m.GetFrom(), m.applied)
 	case pb.MsgHeartbeatResp:
 		g.handleHeartbeatResponse(m)
 		// Raft probes a lagging follower with an empty append, which must not be suppressed.
@@ -112,7 +115,7 @@ func (g *group) admit(m *envelope) bool {
 	case pb.MsgApp:
 		g.suspendVoting()
 		if g.log.conflictsWithCommitted(m.Message) {
-			g.fail(errors.New("the leader has lost committed entries, possibly in a power failure"))
+			g.fail(errors.New("the leader has lost committed entries"))
 			return false
 		}
 	case pb.MsgAppResp:
@@ -120,10 +123,7 @@ func (g *group) admit(m *envelope) bool {
 	case pb.MsgVote, pb.MsgPreVote:
 		return g.mayVote(m)
 	case pb.MsgTimeoutNow:
-		if g.isTransferExpired(m) || g.isDiverged() {
-			return false
-		}
-		g.timeoutNowSentAt = m.sentAt
+		return !g.isDiverged()
 	case pb.MsgSnap: // carries no data; the replica pulls the snapshot
 		g.catchUp = catchUpFromSnapshot
 		g.tickIncomingSnapshot()
@@ -132,6 +132,22 @@ func (g *group) admit(m *envelope) bool {
 		return false // never sent between servers
 	}
 	return true
+}
+
+// learnCommit makes a candidate apply a configuration change that a voter knows to be committed, as
+// TiKV's raft-rs does. It could otherwise depend on the vote of a removed replica forever.
+func (g *group) learnCommit(voter uint64, committed position) {
+	status := g.raft.BasicStatus()
+	hasMissedChange := g.log.positionAt(committed.Index) == committed && g.log.hasConfChange(status.GetCommit(), committed.Index)
+	if !hasMissedChange || status.Lead != raft.None {
+		return
+	}
+	// Raft accepts a commit index only from a leader.
+	g.fail(g.raft.Step(&pb.Message{
+		Type: pb.MsgHeartbeat.Enum(), From: new(voter), To: new(g.replicaID),
+		Term: new(status.GetTerm()), Commit: new(committed.Index),
+	}))
+	g.fail(g.raft.ForgetLeader())
 }
 
 // suspendVoting protects the lease that the leader derives from this replica's next response. Raft's
@@ -147,8 +163,7 @@ func (g *group) mayVote(request *envelope) bool {
 		return false
 	}
 	if isTransfer := len(request.Context) > 0; isTransfer {
-		// The leader has revoked its lease, but resumes it after the transfer expires.
-		return !g.isTransferExpired(request)
+		return true // the leader of the preceding term has ended it
 	}
 	// Raft may have stepped down in this event, while the leadership can still grant read leases.
 	return g.engine.ticks >= g.mayVoteAtTick && g.leadership.Load() == nil

@@ -6,28 +6,23 @@ import (
 	"slices"
 	"time"
 
+	"go.etcd.io/raft/v3"
+	pb "go.etcd.io/raft/v3/raftpb"
+
 	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/membership"
 )
 
-// leaderTransfer is the state of a leadership transfer.
+// leaderTransfer is the preparation of a leadership transfer, during which the leader rejects new
+// commands and waits for its target to catch up.
 type leaderTransfer struct {
-	target    uint64 // 0 if no transfer is in progress
+	target    uint64 // 0 if no transfer is being prepared
 	startedAt int64  // ms
-	requested bool   // TransferLeader has been called
 	retryAt   int64  // earliest start of the next transfer, ms
 }
 
 const (
 	transferTimeout = time.Second
-	transferBackoff = 10 * time.Second // after a failed transfer
-
-	// transferTTL is how long after the start of a transfer its MsgTimeoutNow and vote requests
-	// are accepted. A later election could overlap the old leader's resumed lease.
-	transferTTL = 2 * time.Second
-
-	// leaseResumeDelay is how long after the start of a failed transfer the leader does without a
-	// lease. A voter may have acknowledged a heartbeat just before it voted for the target.
-	leaseResumeDelay = transferTTL + leaseDuration
+	transferBackoff = 10 * time.Second // after a target has failed to catch up
 )
 
 // Drain transfers leadership to other servers in preparation for a shutdown. The server keeps its
@@ -48,23 +43,24 @@ func (e *Engine) Drain(ctx context.Context) error {
 
 const drainPollInterval = 20 * time.Millisecond
 
-// countTransferable returns the number of groups that this server leads and that have other voters.
+// countTransferable returns the number of groups with other voters that this server leads, or has
+// handed to a successor that is not elected yet. That election may need its vote.
 func (e *Engine) countTransferable() int {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	return e.countGroups(func(g *group) bool { return g.leadership.Load() != nil && len(g.log.conf.GetVoters()) > 1 })
+	return e.countGroups(func(g *group) bool {
+		awaitsSuccessor := g.raft != nil && g.leader == raft.None && e.ticks < g.termEndedTick+electionTicks
+		return (g.leadership.Load() != nil || awaitsSuccessor) && len(g.log.conf.GetVoters()) > 1
+	})
 }
 
-// maybeTransferLeadership starts a transfer if a preferred voter is ready to lead, or if this
+// maybeTransferLeadership prepares a transfer if a preferred voter is ready to lead, or if this
 // server is ineligible.
 func (g *group) maybeTransferLeadership() {
 	now := g.engine.cfg.Clock()
 	l := g.leadership.Load()
 	if l == nil || g.transfer.target != 0 {
 		return
-	}
-	if now-g.transfer.startedAt > leaseResumeDelay.Milliseconds() {
-		l.leaseRevoked.Store(false)
 	}
 	// A follower cannot campaign until it has applied the latest configuration.
 	if now < g.transfer.retryAt || g.engine.ticks-g.confChangedTick < maintenanceTicks {
@@ -73,7 +69,6 @@ func (g *group) maybeTransferLeadership() {
 	if target := g.selectLeader(now); target != g.replicaID && g.drainReadLeases() {
 		l.closed.Store(true)
 		g.transfer = leaderTransfer{target: target, startedAt: now}
-		g.advanceTransfer(l)
 	}
 }
 
@@ -83,43 +78,80 @@ func (g *group) selectLeader(now int64) uint64 {
 	voters := g.log.conf.GetVoters()
 	candidates := g.placedServers()
 	disqualifying := flagIneligible | flagReceivingSnapshot
-	if !e.isEligibleToLead() { // urgent, so a misplaced or busy voter will do
+	isUrgent := !e.isEligibleToLead()
+	if isUrgent { // a misplaced or busy voter will do
 		candidates = slices.Concat(candidates, voters)
 		disqualifying = flagIneligible
 	}
+	fallback := g.replicaID
 	for _, candidate := range candidates {
 		server := membership.ServerOf(candidate)
-		switch id := replicaOnServer(server, voters); {
-		case id == g.replicaID:
-			if e.isEligibleToLead() {
-				return id
-			}
-		case g.isHealthy(id) && now-g.follower(id).lastContact < aliveTicks*Tick.Milliseconds() &&
-			e.headerOf(server).Flags&disqualifying == 0:
+		id := replicaOnServer(server, voters)
+		isReady := id != g.replicaID && g.isHealthy(id) && now-g.follower(id).lastContact < aliveTicks*Tick.Milliseconds() &&
+			e.headerOf(server).Flags&disqualifying == 0
+		switch {
+		case id == g.replicaID && !isUrgent, isReady && !e.peer(server).probation.IsActive(now):
 			return id
+		case isReady && isUrgent && fallback == g.replicaID:
+			fallback = id // to a server with a bad link, all others seem to be at fault
 		}
 	}
-	return g.replicaID
+	return fallback
 }
 
-// advanceTransfer asks Raft to transfer leadership once all local commands have committed. On
-// timeout it resumes accepting commands.
+// advanceTransfer hands leadership to the target once all local commands have committed and the
+// target has all entries. On timeout it resumes accepting commands.
 func (g *group) advanceTransfer(l *leadership) {
 	now := g.engine.cfg.Clock()
+	isIdle := g.activeCommands.Load() == 0 && !g.pending.hasRecords() && len(g.uncommitted) == 0
 	switch {
 	case now-g.transfer.startedAt > transferTimeout.Milliseconds():
-		g.transfer = leaderTransfer{startedAt: g.transfer.startedAt, retryAt: now + transferBackoff.Milliseconds()}
+		g.transfer = leaderTransfer{retryAt: now + transferBackoff.Milliseconds()}
 		l.closed.Store(false)
-	case !g.transfer.requested && g.activeCommands.Load() == 0 && !g.pending.hasRecords() && len(g.uncommitted) == 0:
-		g.transfer.requested = true
-		l.leaseRevoked.Store(true)
-		g.raft.TransferLeader(g.transfer.target)
-		g.engine.scheduleGroup(g)
+	case isIdle && g.hasAllEntries(g.transfer.target):
+		g.transferLeadership(g.transfer.target)
 	}
 }
 
-// isTransferExpired reports whether a message's leadership transfer is too old to act on. A replica
-// that does not know the group's time must assume so.
-func (g *group) isTransferExpired(m *envelope) bool {
-	return !g.clock.synchronized || g.clock.now(g.engine.cfg.Clock())-m.sentAt > transferTTL.Milliseconds()
+// offerLeadership hands the leadership of a diverged replica to a consistent voter, once that has
+// all entries.
+func (g *group) offerLeadership() {
+	for _, id := range g.log.conf.GetVoters() {
+		if id == g.replicaID {
+			continue
+		}
+		isConsistent := g.follower(id).ackedHeartbeat != 0 && !g.follower(id).diverged
+		if isConsistent && g.isResponsive(id) && g.hasAllEntries(id) {
+			g.transferLeadership(id)
+			return
+		}
+	}
+}
+
+// hasAllEntries reports whether a follower's log equals this leader's, and is committed.
+func (g *group) hasAllEntries(id uint64) bool {
+	last := g.log.lastPosition().Index
+	return !g.raft.HasReady() && g.log.hardState.GetCommit() == last && g.progress(id).Match == last
+}
+
+// transferLeadership makes a follower that has all entries campaign immediately. Voters do not let
+// a lease delay that election, and the request may arrive at any later time, so this term must end.
+func (g *group) transferLeadership(target uint64) {
+	g.raft.TransferLeader(target)
+	if !g.engine.cfg.failpoints.resumeAfterTransfer {
+		g.endTerm()
+	}
+}
+
+// endTerm makes this leader a follower in the next term. Raft has no call for that, but steps down
+// for any message of a later term.
+func (g *group) endTerm() {
+	g.stepDown()
+	g.leaderState = leaderState{}
+	g.termEndedTick = g.engine.ticks
+	g.passiveSince = g.engine.cfg.Clock()
+	g.fail(g.raft.Step(&pb.Message{
+		Type: pb.MsgHeartbeatResp.Enum(), From: new(g.replicaID), To: new(g.replicaID), Term: new(g.term + 1),
+	}))
+	g.engine.scheduleGroup(g)
 }

@@ -15,7 +15,7 @@ import (
 type Disk interface {
 	// Append buffers a record. It must not retain the slice.
 	Append(record []byte)
-	// Flush makes the buffered records as durable as the fsync policy requires. It returns true if
+	// Flush writes the buffered records to stable storage. It returns true if
 	// it completed synchronously; otherwise it calls done from another goroutine on completion. At
 	// most one flush is in progress.
 	Flush(done func()) bool
@@ -164,15 +164,10 @@ func (g *group) restoreReplica(replica *persistedReplica) error {
 		g.removeReplica()
 		return replica.corruption
 	}
-	g.store = storeStatus{State: storeDiverged} // in case Raft rejects the log
 	if err := g.openReplica(replica.id, replica.toStorage(), replica.store); err != nil {
 		return err
 	}
-	g.restoredIndex = g.log.lastPosition().Index
 	g.mayVoteAtTick = electionTicks + 2
-	if g.engine.cfg.UncleanShutdown {
-		g.logState = logSuspect
-	}
 	return nil
 }
 
@@ -236,7 +231,7 @@ func (e *Engine) appendToWAL(record []byte) {
 
 // captureReplica returns the replica's persistent state, without the applied entries.
 func (g *group) captureReplica() persistedReplica {
-	if g.raft == nil {
+	if g.log == nil {
 		return persistedReplica{id: g.replicaID, store: storeStatus{State: storeEmpty}}
 	}
 	b := g.log.base()
@@ -299,7 +294,7 @@ func (e *Engine) persistStoreStatus(n int, id uint64) storeStatus {
 	g := &e.groups[n]
 	status := storeStatus{State: storeDiverged}
 	g.run(func() { status = g.flushProposals() })
-	if g.raft != nil { // supersede older WAL records, which are replayed after the snapshot
+	if g.log != nil { // supersede older WAL records, which are replayed after the snapshot
 		e.appendToWAL(encodeStoreStatus(n, g.replicaID, status))
 	}
 	e.processGroups()

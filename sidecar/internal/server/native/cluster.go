@@ -22,8 +22,8 @@ type Cluster interface {
 	SetReplicas(ctx context.Context, replicas int) error
 	// Verify compares the replicas of every group, and repairs those in the minority.
 	Verify(ctx context.Context) wire.Pairs
-	// AcceptDataLoss resumes the replicas that wait for an unreachable server after a power failure,
-	// and returns their number.
+	// AcceptDataLoss resumes the groups whose reachable replicas have all diverged, and returns
+	// their number.
 	AcceptDataLoss(ctx context.Context) (int, error)
 	// Reload reloads the secrets and certificates, and returns the fingerprints of the secrets.
 	Reload() ([]string, error)

@@ -97,6 +97,8 @@ type Envelope struct {
 	Message       []byte                 `protobuf:"bytes,4,opt,name=message,proto3" json:"message,omitempty"` // a raftpb.Message
 	Diverged      bool                   `protobuf:"varint,5,opt,name=diverged,proto3" json:"diverged,omitempty"`
 	Synchronized  bool                   `protobuf:"varint,6,opt,name=synchronized,proto3" json:"synchronized,omitempty"`
+	AppliedIndex  uint64                 `protobuf:"varint,7,opt,name=applied_index,json=appliedIndex,proto3" json:"applied_index,omitempty"`
+	AppliedTerm   uint64                 `protobuf:"varint,8,opt,name=applied_term,json=appliedTerm,proto3" json:"applied_term,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -171,6 +173,20 @@ func (x *Envelope) GetSynchronized() bool {
 		return x.Synchronized
 	}
 	return false
+}
+
+func (x *Envelope) GetAppliedIndex() uint64 {
+	if x != nil {
+		return x.AppliedIndex
+	}
+	return 0
+}
+
+func (x *Envelope) GetAppliedTerm() uint64 {
+	if x != nil {
+		return x.AppliedTerm
+	}
+	return 0
 }
 
 // Change is an element of a normal log entry's payload. A payload is a concatenation of changes,
@@ -315,14 +331,16 @@ const file_replica_proto_rawDesc = "" +
 	"\x04item\x18\x02 \x01(\fH\x01R\x04item\x88\x01\x01\x12/\n" +
 	"\x04raft\x18\x03 \x01(\v2\x1b.coatcheck.replica.EnvelopeR\x04raftB\t\n" +
 	"\a_headerB\a\n" +
-	"\x05_item\"\xab\x01\n" +
+	"\x05_item\"\xf3\x01\n" +
 	"\bEnvelope\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\x03R\x05group\x12\x17\n" +
 	"\asent_at\x18\x02 \x01(\x03R\x06sentAt\x12\x16\n" +
 	"\x06offset\x18\x03 \x01(\x03R\x06offset\x12\x18\n" +
 	"\amessage\x18\x04 \x01(\fR\amessage\x12\x1a\n" +
 	"\bdiverged\x18\x05 \x01(\bR\bdiverged\x12\"\n" +
-	"\fsynchronized\x18\x06 \x01(\bR\fsynchronized\"\xe8\x01\n" +
+	"\fsynchronized\x18\x06 \x01(\bR\fsynchronized\x12#\n" +
+	"\rapplied_index\x18\a \x01(\x04R\fappliedIndex\x12!\n" +
+	"\fapplied_term\x18\b \x01(\x04R\vappliedTerm\"\xe8\x01\n" +
 	"\x06Change\x12\x1b\n" +
 	"\x06record\x18\x01 \x01(\fH\x00R\x06record\x88\x01\x01\x12=\n" +
 	"\bresponse\x18\x02 \x01(\v2!.coatcheck.replica.CachedResponseR\bresponse\x12#\n" +

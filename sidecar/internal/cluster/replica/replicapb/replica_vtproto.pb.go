@@ -97,6 +97,16 @@ func (m *Envelope) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 	_ = i
 	var l int
 	_ = l
+	if m.AppliedTerm != 0 {
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.AppliedTerm))
+		i--
+		dAtA[i] = 0x40
+	}
+	if m.AppliedIndex != 0 {
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.AppliedIndex))
+		i--
+		dAtA[i] = 0x38
+	}
 	if m.Synchronized {
 		i--
 		if m.Synchronized {
@@ -293,6 +303,12 @@ func (m *Envelope) SizeVT() (n int) {
 	}
 	if m.Synchronized {
 		n += 2
+	}
+	if m.AppliedIndex != 0 {
+		n += 1 + protohelpers.SizeOfVarint(uint64(m.AppliedIndex))
+	}
+	if m.AppliedTerm != 0 {
+		n += 1 + protohelpers.SizeOfVarint(uint64(m.AppliedTerm))
 	}
 	return n
 }
@@ -646,6 +662,44 @@ func (m *Envelope) UnmarshalVTUnsafe(dAtA []byte) error {
 				}
 			}
 			m.Synchronized = bool(v != 0)
+		case 7:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field AppliedIndex", wireType)
+			}
+			m.AppliedIndex = 0
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				m.AppliedIndex |= uint64(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+		case 8:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field AppliedTerm", wireType)
+			}
+			m.AppliedTerm = 0
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				m.AppliedTerm |= uint64(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
 		default:
 			iNdEx = preIndex
 			skippy, err := protohelpers.Skip(dAtA[iNdEx:])

@@ -1,0 +1,51 @@
+package replica
+
+import (
+	"time"
+
+	"go.etcd.io/raft/v3"
+)
+
+// A diverged replica can win an election, because it may have the longest log. It then replicates
+// that log and offers leadership to a consistent voter. It executes no command and supplies no
+// snapshot, since its store may hold writes that were never committed.
+
+// operatorDelay is how long a diverged leader looks for a successor before it reports the group.
+const operatorDelay = 3 * time.Second
+
+// isDivergedLeader reports whether the replica has won an election, but must not use its store.
+func (g *group) isDivergedLeader() bool {
+	return g.raft != nil && g.role == raft.StateLeader && g.isDiverged() && !g.acceptsDataLoss
+}
+
+// awaitsOperator reports whether the group is unavailable because no reachable replica has exactly
+// its committed state.
+func (g *group) awaitsOperator() bool {
+	return g.isDivergedLeader() && g.engine.cfg.Clock()-g.roleChangedAt > operatorDelay.Milliseconds()
+}
+
+// AcceptDataLoss resumes the groups for which this server awaits an operator, and returns their
+// number. Its stores become authoritative, with any writes that were never committed.
+func (e *Engine) AcceptDataLoss() (resumed int) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	for _, g := range e.allGroups() {
+		if g.awaitsOperator() {
+			g.acceptsDataLoss = true
+			resumed++
+		}
+	}
+	return resumed
+}
+
+// proposeStore makes a diverged store authoritative by replicating all of its shards.
+func (g *group) proposeStore() {
+	e := g.engine
+	e.cfg.Log.Warn("resuming from a diverged replica; writes may be lost or reappear", "group", g.index)
+	e.metrics.forcedRecoveries.Inc()
+	g.store = consistentUpTo(position{})
+	g.invalidateResponses()
+	for shard := range shardsPerGroup {
+		g.pending.add(shard, e.cfg.Store.AppendSnapshot(nil, g.storeShard(shard)))
+	}
+}

@@ -1,0 +1,111 @@
+package replica
+
+import (
+	"fmt"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/membership"
+	"github.com/coatcheck/coatcheck/sidecar/internal/command"
+)
+
+const testProbation = 30 * time.Second
+
+func newBalancedSimulation(t *testing.T, seed uint64) *simulation {
+	sim := newSimulation(t, seed, 3, func(sim *simulation) { sim.probation = testProbation })
+	sim.maxFlushDelay = 5
+	sim.awaitBalance(5 * time.Second)
+	return sim
+}
+
+func (sim *simulation) awaitBalance(within time.Duration) {
+	sim.t.Helper()
+	for deadline := sim.now + within.Milliseconds(); slices.Min(sim.leaderCounts()) < Groups/3; sim.advance(100) {
+		if sim.now > deadline {
+			sim.t.Fatalf("leader counts are %v after %v\n%s", sim.leaderCounts(), within, sim.logTail())
+		}
+	}
+}
+
+// countServedBy returns the number of groups whose lease one of the nodes holds.
+func countServedBy(nodes []*simNode) (n int) {
+	for _, node := range nodes {
+		n += node.engine.countGroups((*group).holdsLease)
+	}
+	return n
+}
+
+func TestFailover_TakesLessThanOneAndAHalfSeconds(t *testing.T) {
+	for seed := range uint64(10) {
+		sim := newBalancedSimulation(t, seed)
+		sim.advance(2000 + sim.random.Int64N(100))
+		sim.isolate(0)
+		start := sim.now
+		sim.advanceUntil("the others lead all groups", func() bool { return countServedBy(sim.nodes[1:]) == Groups })
+		if elapsed := sim.now - start; elapsed > 1400 {
+			t.Errorf("seed %d: the failover took %d ms", seed, elapsed)
+		}
+	}
+}
+
+func TestProbation_SickServerStallsGroupsOnlyOnce(t *testing.T) {
+	// Each fault lasts for 3 s in every 9.
+	for name, inject := range map[string]func(*simNode){
+		"cut off": func(node *simNode) {
+			node.sim.isolate(node.index)
+			node.sim.schedule(3000, func() { clear(node.sim.blockedLinks) })
+		},
+		"paused":         func(node *simNode) { node.pausedUntil = node.sim.now + 3000 },
+		"paused briefly": func(node *simNode) { node.pausedUntil = node.sim.now + 700 },
+		"crashing": func(node *simNode) {
+			node.kill()
+			node.sim.schedule(3000, node.start)
+		},
+		"full disk": func(node *simNode) {
+			node.disk.full = true
+			node.sim.schedule(3000, func() { node.disk.full = false })
+			node.sendRequest(setnx(fmt.Append(nil, node.sim.now), 1), func(command.Result, error) {})
+		},
+		"congested":      func(node *simNode) { node.linkDelay = 300 },
+		"very congested": func(node *simNode) { node.linkDelay = 700 },
+	} {
+		t.Run(name, func(t *testing.T) {
+			sim := newBalancedSimulation(t, 1)
+			sick := sim.nodes[0]
+			inject(sick)
+			sim.advance(9000)
+			for range 5 {
+				inject(sick)
+				for range 90 {
+					sim.advance(100)
+					if served := countServedBy(sim.nodes[1:]); served != Groups {
+						t.Fatalf("the healthy servers serve %d of %d groups\n%s", served, Groups, sim.logTail())
+					}
+				}
+			}
+			sick.linkDelay = 0
+			sim.awaitBalance(testProbation + 5*time.Second)
+		})
+	}
+}
+
+func TestProbation_DoublesAfterRelapse(t *testing.T) {
+	const base = time.Second
+	var p membership.Probation
+	now := int64(1_000_000)
+	for _, want := range []int64{1000, 2000, 4000, 8000, 16_000, 16_000} {
+		p.Extend(now, base)
+		now += 500
+		p.Extend(now, base) // the same lapse
+		if !p.IsActive(now+want-1) || p.IsActive(now+want) {
+			t.Fatalf("probation = %+v, want it to last %d ms", p, want)
+		}
+		now += want
+	}
+	now += 16_000
+	isForgotten := p.IsForgotten(now, base)
+	if p.Extend(now, base); !isForgotten || p.IsActive(now+1000) {
+		t.Errorf("probation = %+v, want the base length after a long healthy period", p)
+	}
+}

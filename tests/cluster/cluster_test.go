@@ -39,6 +39,7 @@ type config struct {
 	netns      bool          // run each node in its own network namespace
 	php        bool          // give each started node a php-fpm pool
 	standalone bool          // run the servers as independent daemons instead of a cluster
+	settings   string        // additional sections of each configuration file
 	program    string        // path of an alternative binary; empty means the current build
 
 	// beforeStart, if set, is called for each initial node once its data directory exists.
@@ -192,6 +193,7 @@ func (n *node) start() {
 	if n.role == roleServer {
 		n.Settings += "data = 'DIR/data'\n"
 	}
+	n.Settings += cl.config.settings
 	if cl.config.php { // the tests inspect the sessions of the pools
 		n.Settings += "[session]\nuser_aliases = ['*=test']\n"
 	}

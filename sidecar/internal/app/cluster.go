@@ -92,11 +92,15 @@ func transportConfig(cfg config.Config, log *slog.Logger) transport.Config {
 	}
 }
 
-// maxPeerFrame returns the frame size limit between nodes: the largest client message plus room for
-// the forwarding envelope.
+// maxEntryBytes returns the size limit of a log entry: the largest client message plus room for the
+// overhead of its records.
+func maxEntryBytes(cfg config.Config) int { return int(cfg.Limits.MaxFrame) + 2<<20 }
+
+// maxPeerFrame returns the frame size limit between nodes. It has room for the largest response, and
+// for the largest log entry with the evictions that it caused.
 func maxPeerFrame(cfg config.Config) int {
 	const envelopeBytes = 4 << 20
-	return int(max(cfg.Limits.MaxFrame, cfg.Redis.MaxReply)) + envelopeBytes
+	return max(3*maxEntryBytes(cfg), int(cfg.Redis.MaxReply)) + envelopeBytes
 }
 
 // prepareServer creates a server's directories, and returns the configuration of its replica engine.
@@ -111,8 +115,8 @@ func (b *backend) prepareServer(dir string) (*replica.Config, error) {
 	crand.Read(seed[:])
 	return &replica.Config{
 		Zone: b.cfg.Cluster.Zone, Replicas: b.cfg.Cluster.Replicas, VerifyInterval: b.cfg.Cluster.VerifyInterval,
-		Probation: b.cfg.Cluster.Probation,
-		Store:     b.store, Disk: clusterDisk{b}, Clock: b.clock.Now, Random: rand.NewChaCha8(seed),
+		Probation: b.cfg.Cluster.Probation, MaxEntryBytes: maxEntryBytes(b.cfg),
+		Store: b.store, Disk: clusterDisk{b}, Clock: b.clock.Now, Random: rand.NewChaCha8(seed),
 		Log: b.log, Metrics: b.registry,
 	}, nil
 }

@@ -168,7 +168,7 @@ func (ex *Executor) executeBatch(ctx context.Context, c *command.Batch) (command
 		size += command.ResponseSize(sub.cmd, sub.result)
 		r.Changed = r.Changed || sub.result.Changed
 		r.Now = max(r.Now, sub.result.Now)
-		for k, result := range command.ResponseOf[command.BatchResponse](sub.cmd).Results {
+		for k, result := range sub.cmd.(*command.Batch).ResultsOf(sub.result) {
 			results[sub.batchIndexes[k]] = result
 		}
 	}

@@ -1,5 +1,7 @@
 package command
 
+import "slices"
+
 // Watch starts to track modifications of a key, for optimistic transactions.
 type Watch struct {
 	Header                 `cbor:"1,keyasint,omitzero"`
@@ -81,4 +83,13 @@ func (c *Batch) responseSize() (size int64) {
 		size += ResponseSize(c.Commands[i], r)
 	}
 	return size
+}
+
+// ResultsOf returns the result of each command, given that of a non-atomic batch. If the batch was
+// refused as a whole, so was each command.
+func (c *Batch) ResultsOf(r Result) []Result {
+	if r.Status == Refused {
+		return slices.Repeat([]Result{r}, len(c.Commands))
+	}
+	return c.Response.Results
 }

@@ -30,6 +30,7 @@ const (
 	Full                    // the memory limit is reached
 	ResponseTooLarge        // the response would exceed Header.MaxResponseBytes
 	NotOwner                // the session belongs to another user
+	WriteTooLarge           // the change would not fit in an entry of the replicated log
 )
 
 var reasonNames = [...]string{
@@ -48,6 +49,7 @@ var reasonNames = [...]string{
 	Full:             "full",
 	ResponseTooLarge: "response_too_large",
 	NotOwner:         "not_owner",
+	WriteTooLarge:    "write_too_large",
 }
 
 // String returns the reason's name in the client protocol.

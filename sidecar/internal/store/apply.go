@@ -143,6 +143,10 @@ const maxEvictionRetries = 64
 // outside the shard's mutex, except where a comparison or an increment needs them.
 func (s *Store) Apply(c command.Command) (r command.Result) {
 	h := c.Head()
+	if s.exceedsWriteLimit(c) {
+		command.ResetResponse(c)
+		return command.Refuse(command.WriteTooLarge)
+	}
 	s.prepare(c)
 	commit, isCommit := c.(*command.SessionCommit)
 	// A command that is rejected with Full has changed nothing, so it can run again after eviction.

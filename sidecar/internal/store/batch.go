@@ -205,6 +205,9 @@ func moveValue(c *command.Rename, from, to *shard) command.Result {
 	if old == v {
 		return command.Result{Found: true, Applied: true}
 	}
+	if limit := from.store.maxWriteBytes; limit > 0 && v.recordSize(limit) > limit {
+		return command.Refuse(command.WriteTooLarge)
+	}
 	if old != nil {
 		to.deleteValue(old, c.Now)
 	}

@@ -18,6 +18,7 @@ type Store struct {
 	recordPerShard bool                           // never emit a record that spans shards
 	canEvict       func(shard int) bool           // nil allows eviction from every shard
 	cacheTracker   CacheTracker                   // may be nil
+	maxWriteBytes  int                            // see LimitWrites; 0 means no limit
 	encrypted      bool                           // see MarkEncrypted
 
 	grantsSuspendedUntil atomic.Int64 // see Salvage.SuspendGrants

@@ -172,7 +172,7 @@ func applyBatchOnce(c *command.Batch, groups []*group) (command.Result, error) {
 		if err != nil {
 			return command.Result{}, err
 		}
-		for k, result := range share.Response.Results {
+		for k, result := range share.ResultsOf(r) {
 			results[indexes[g.index][k]] = result
 		}
 		total.Changed = total.Changed || r.Changed

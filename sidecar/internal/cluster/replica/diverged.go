@@ -4,6 +4,8 @@ import (
 	"time"
 
 	"go.etcd.io/raft/v3"
+
+	"github.com/coatcheck/coatcheck/sidecar/internal/store"
 )
 
 // A diverged replica can win an election, because it may have the longest log. It then replicates
@@ -46,6 +48,21 @@ func (g *group) proposeStore() {
 	g.store = consistentUpTo(position{})
 	g.invalidateResponses()
 	for shard := range shardsPerGroup {
-		g.pending.add(shard, e.cfg.Store.AppendSnapshot(nil, g.storeShard(shard)))
+		g.proposeShard(shard)
+	}
+}
+
+// proposeShard logs a shard as one record if that fits in an entry, so that no replica has part of it.
+func (g *group) proposeShard(shard int) {
+	cfg := &g.engine.cfg
+	snapshot := cfg.Store.AppendSnapshot(nil, g.storeShard(shard))
+	if cfg.MaxEntryBytes == 0 || len(snapshot) < cfg.MaxEntryBytes-g.pending.targetBytes || cfg.failpoints.unboundedEntries {
+		g.pending.add(shard, snapshot)
+		return
+	}
+	records, err := store.SplitSnapshot(snapshot)
+	g.fail(err)
+	for _, record := range records {
+		g.pending.add(shard, record)
 	}
 }

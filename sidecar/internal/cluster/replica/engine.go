@@ -50,6 +50,10 @@ type Config struct {
 	VerifyInterval time.Duration
 	// Probation is the base length of a membership.Probation, for servers and for read leases.
 	Probation time.Duration
+	// MaxEntryBytes bounds the payload of a log entry, apart from the records of evictions and of
+	// concurrent commands. A command that needs more is refused with command.WriteTooLarge. 0 means no
+	// limit.
+	MaxEntryBytes int
 
 	Store  *store.Store
 	Disk   Disk
@@ -82,6 +86,7 @@ type failpoints struct {
 	resumeAfterTransfer bool // stay in the term of a leadership transfer
 	leadWhenDiverged    bool // make a diverged store authoritative without an operator
 	discardEarly        bool // discard a replica as soon as it fails or the leader has applied its removal
+	unboundedEntries    bool // accept commands of any size, and log a diverged store by shard
 
 	skipInvalidationWait   bool // respond while near caches hold the old value
 	transferWithReadLeases bool // transfer leadership before read leases expire
@@ -146,7 +151,14 @@ func New(cfg Config) *Engine {
 	e := &Engine{cfg: cfg, id: membership.ServerID(cfg.Name), metrics: newMetrics(cfg.Metrics)}
 	e.setMembership(membership.Membership{})
 	e.shardClock = func(shard int) int64 { return e.groups[membership.GroupOf(shard)].clock.now(e.cfg.Clock()) }
+	// An entry that is below the target size must have room for the largest command and its response.
+	targetBytes := targetEntryBytes
+	if cfg.MaxEntryBytes > 0 && !cfg.failpoints.unboundedEntries {
+		targetBytes = min(targetBytes, cfg.MaxEntryBytes/16)
+		cfg.Store.LimitWrites(cfg.MaxEntryBytes - 2*targetBytes)
+	}
 	for n := range e.groups {
+		e.groups[n].pending.targetBytes = targetBytes
 		e.groups[n].engine = e
 		e.groups[n].index = n
 	}

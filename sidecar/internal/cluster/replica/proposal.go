@@ -8,9 +8,8 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/replica/replicapb"
 )
 
-// maxEntryBytes is the payload size at which a new log entry is started. Atomic commands and large
-// records may exceed it.
-const maxEntryBytes = 1 << 20
+// targetEntryBytes is the payload size at which a new log entry is started between two commands.
+const targetEntryBytes = 64 << 10
 
 // maxSpareBytes is the capacity above which the buffer of a batch is not reused.
 const maxSpareBytes = 64 << 10
@@ -21,10 +20,12 @@ type proposalBuffer struct {
 	// atomicMu is held during an atomic command, so that drain cannot split its records.
 	atomicMu sync.Mutex
 
-	mu      sync.Mutex
-	atomic  bool          // an atomic command is running; guarded by mu
-	batches []recordBatch // guarded by mu
-	spare   []byte        // reusable buffer for the next batch; guarded by mu
+	targetBytes int // see targetEntryBytes
+
+	mu         sync.Mutex
+	atomicFrom uint64        // first sequence number of the running atomic command, or 0; guarded by mu
+	batches    []recordBatch // guarded by mu
+	spare      []byte        // reusable buffer for the next batch; guarded by mu
 
 	lastSeq atomic.Uint64 // written with mu held
 	// shardSeq is the sequence number of each shard's latest record. Written with mu held.
@@ -58,7 +59,8 @@ func (p *proposalBuffer) addChange(change *replicapb.Change) {
 // append it to. The caller must hold mu.
 func (p *proposalBuffer) nextRecord(size int) *recordBatch {
 	n := len(p.batches)
-	if n == 0 || len(p.batches[n-1].data)+size > maxEntryBytes && !p.atomic {
+	continuesCommand := p.atomicFrom != 0 && p.lastSeq.Load() >= p.atomicFrom
+	if n == 0 || !continuesCommand && len(p.batches[n-1].data)+size > p.targetBytes {
 		p.batches = append(p.batches, recordBatch{data: p.spare})
 		p.spare = nil
 		n++
@@ -73,11 +75,11 @@ func (p *proposalBuffer) runAtomically(f func()) {
 	p.atomicMu.Lock()
 	defer p.atomicMu.Unlock()
 	p.mu.Lock()
-	p.atomic = true
+	p.atomicFrom = p.lastSeq.Load() + 1
 	p.mu.Unlock()
 	f()
 	p.mu.Lock()
-	p.atomic = false
+	p.atomicFrom = 0
 	p.mu.Unlock()
 }
 

@@ -63,19 +63,20 @@ func (c *conn) invalidRequest(format string, args ...any) *wire.Error {
 
 // rejectionMessages describes each reason for which the store rejects a command.
 var rejectionMessages = map[command.Reason]string{
-	command.Superseded:   "the lock has since been granted to another request",
-	command.Destroyed:    "the session was destroyed after it was read",
-	command.TokenExpired: "the fencing token is too old to be validated",
-	command.NotHolder:    "this token does not hold the lock",
-	command.Conflict:     "another request changed the session after it was read",
-	command.NotOwner:     "the session belongs to another Unix user; run as that user or as root, or add an alias to session.user_aliases",
-	command.NotInteger:   "the value is not a 64-bit integer",
-	command.Overflow:     "the result does not fit in 64 bits",
-	command.TooLong:      "the value would be too long",
-	command.WrongType:    "the key holds a hash",
-	command.NotFloat:     "the value is not a number",
-	command.NotFinite:    "the result would not be a finite number",
-	command.Full:         "memory is full and nothing more can be evicted",
+	command.Superseded:    "the lock has since been granted to another request",
+	command.Destroyed:     "the session was destroyed after it was read",
+	command.TokenExpired:  "the fencing token is too old to be validated",
+	command.NotHolder:     "this token does not hold the lock",
+	command.Conflict:      "another request changed the session after it was read",
+	command.NotOwner:      "the session belongs to another Unix user; run as that user or as root, or add an alias to session.user_aliases",
+	command.NotInteger:    "the value is not a 64-bit integer",
+	command.Overflow:      "the result does not fit in 64 bits",
+	command.TooLong:       "the value would be too long",
+	command.WrongType:     "the key holds a hash",
+	command.NotFloat:      "the value is not a number",
+	command.NotFinite:     "the result would not be a finite number",
+	command.WriteTooLarge: "the request changes more data than a cluster can replicate at once; split it, or raise limits.max_frame",
+	command.Full:          "memory is full and nothing more can be evicted",
 }
 
 func rejectionError(r *command.Result) *wire.Error {

@@ -392,7 +392,10 @@ func (c *conn) doChecked(cmd command.Command) (command.Result, errorReply) {
 // existed despite IfAllAbsent, or a watched key was modified.
 func (c *conn) executeBatch(batch *command.Batch) ([]command.Result, errorReply) {
 	batch.Keyspace = c.keyspace
-	_, errReply := c.do(batch)
+	r, errReply := c.do(batch)
+	if errReply == "" && r.Reason == command.WriteTooLarge {
+		errReply = resultError(&r)
+	}
 	return batch.Response.Results, errReply
 }
 

@@ -54,12 +54,13 @@ const (
 
 // reasonErrors maps the store's rejection reasons to Redis errors.
 var reasonErrors = map[command.Reason]errorReply{
-	command.NotInteger: errNotInteger,
-	command.Overflow:   "ERR increment or decrement would overflow",
-	command.TooLong:    errLongString,
-	command.WrongType:  errWrongType,
-	command.NotFloat:   errNotFloat,
-	command.NotFinite:  "ERR increment would produce NaN or Infinity",
+	command.NotInteger:    errNotInteger,
+	command.Overflow:      "ERR increment or decrement would overflow",
+	command.TooLong:       errLongString,
+	command.WrongType:     errWrongType,
+	command.NotFloat:      errNotFloat,
+	command.WriteTooLarge: "ERR the command changes more data than a cluster can replicate at once; split it, or raise limits.max_frame",
+	command.NotFinite:     "ERR increment would produce NaN or Infinity",
 }
 
 // resultError converts a rejected result to a Redis error.

@@ -57,7 +57,7 @@ func (s *Store) prepareBatch(c *command.Batch) {
 	if need.bytes > 0 {
 		first := c.Header
 		first.Key = c.Commands[0].Head().Key
-		s.newEvictor(&first).makeRoom(need, 0)
+		s.newEvictor(&first).makeRoom(need)
 	}
 }
 

@@ -11,7 +11,19 @@ const lockReserveDivisor = 32
 type demand struct {
 	class command.MemoryClass
 	bytes int64
+
+	// replacedBytes belong to the session that is being written, so evicting cannot free them.
+	replacedBytes int64
+	// isImport makes the write spare protected and labeled sessions. They may be the ones that the
+	// same import has just reported as copied.
+	isImport bool
 }
+
+// smallWriteDivisor sizes the largest write that may take from the values' share as a last resort.
+const smallWriteDivisor = 256
+
+// isSmall reports whether it takes a hundred or more such entries to fill the values' share.
+func (d demand) isSmall(limit int64) bool { return d.bytes+d.replacedBytes <= limit/smallWriteDivisor }
 
 // noDemand fits whenever the store is within its limit.
 var noDemand = demand{class: command.EvictableValues}
@@ -94,8 +106,10 @@ func (u *usage) surplus(b budget, d demand) (s surplus) {
 		protectedShare := (room - min(wanted[command.LabeledSessions], labeledShare)) / 2
 
 		s[command.ProbationarySessions] = held[command.ProbationarySessions]
-		s[command.ProtectedSessions] = min(held[command.ProtectedSessions], wanted[command.ProtectedSessions]-protectedShare)
-		s[command.LabeledSessions] = min(held[command.LabeledSessions], wanted[command.LabeledSessions]-labeledShare)
+		if !d.isImport {
+			s[command.ProtectedSessions] = min(held[command.ProtectedSessions], wanted[command.ProtectedSessions]-protectedShare)
+			s[command.LabeledSessions] = min(held[command.LabeledSessions], wanted[command.LabeledSessions]-labeledShare)
+		}
 	}
 	for class := range s {
 		s[class] = max(0, s[class])
@@ -103,9 +117,8 @@ func (u *usage) surplus(b budget, d demand) (s surplus) {
 	return s
 }
 
-// canFitByEvicting reports whether evicting the whole surplus would make room for d. pinnedBytes
-// belong to the entry that is being written, so evicting cannot free them.
-func (u *usage) canFitByEvicting(d demand, pinnedBytes int64) bool {
+// canFitByEvicting reports whether evicting the whole surplus would make room for d.
+func (u *usage) canFitByEvicting(d demand) bool {
 	if u.fits(d) {
 		return true
 	}
@@ -113,7 +126,7 @@ func (u *usage) canFitByEvicting(d demand, pinnedBytes int64) bool {
 	s := u.surplus(b, d)
 	sessions := s[command.ProbationarySessions] + s[command.ProtectedSessions] + s[command.LabeledSessions]
 	if d.class.IsSession() {
-		sessions = max(0, sessions-pinnedBytes)
+		sessions = max(0, sessions-d.replacedBytes)
 	} else {
 		sessions = min(sessions, max(0, b.sessions-b.share()))
 	}

@@ -47,17 +47,19 @@ func (e *evictor) scopes() [2]scope { return [2]scope{e.requester.scope(), e.sto
 // evictFor frees the memory that a rejected command needs and reports whether it succeeded.
 func (s *Store) evictFor(c command.Command, rejection *command.Result) bool {
 	d := demand{class: rejection.Memory.Class, bytes: rejection.RequiredBytes}
-	var pinnedBytes int64
-	if commit, ok := c.(*command.SessionCommit); ok {
-		pinnedBytes = max(0, int64(len(commit.Value))-d.bytes) // the data that it replaces
+	switch c := c.(type) {
+	case *command.SessionCommit:
+		d.replacedBytes = max(0, int64(len(c.Value))-d.bytes)
+	case *command.SessionImport:
+		d.isImport = true
 	}
-	return s.newEvictor(c.Head()).makeRoom(d, pinnedBytes)
+	return s.newEvictor(c.Head()).makeRoom(d)
 }
 
 // makeRoom evicts until d fits. It evicts nothing for a write that will be refused anyway.
-func (e *evictor) makeRoom(d demand, pinnedBytes int64) bool {
+func (e *evictor) makeRoom(d demand) bool {
 	for _, sc := range e.scopes() {
-		if !sc.usage.canFitByEvicting(d, pinnedBytes) {
+		if !sc.usage.canFitByEvicting(d) {
 			return false
 		}
 	}
@@ -71,7 +73,12 @@ func (e *evictor) makeRoom(d demand, pinnedBytes int64) bool {
 
 func (e *evictor) evictUntilFits(sc scope, d demand) bool {
 	for !sc.usage.fits(d) {
-		if !e.evictOne(sc, sc.usage.surplus(sc.usage.budget(d), d)) {
+		hasEvicted := e.evictOne(sc, sc.usage.surplus(sc.usage.budget(d), d))
+		if !hasEvicted && d.isSmall(sc.usage.limit) {
+			// A few slow requests can lock the whole surplus. That must not block logins.
+			hasEvicted = e.evictOne(sc, surplus{command.EvictableValues: d.bytes})
+		}
+		if !hasEvicted {
 			return sc.usage.fits(d) // a concurrent command may have made room
 		}
 		if e.evicted%yieldInterval == 0 && !yieldCommand(e.header) {
@@ -148,16 +155,16 @@ type Excess struct {
 // headroomDivisor sizes the part of each limit that background eviction keeps free.
 const headroomDivisor = 32
 
-// Excess yields what has to be evicted to restore the headroom of each limit. shards is the
-// number of shards that the store holds, and must be positive.
-func (s *Store) Excess(shards int64) iter.Seq[Excess] {
+// Excess yields what has to be evicted to restore the headroom of each limit. heldShards is
+// the number of shards that the store holds, and must be positive.
+func (s *Store) Excess(heldShards int64) iter.Seq[Excess] {
 	return func(yield func(Excess) bool) {
 		yieldExcess := func(tenant string, u *usage) bool {
 			bytes := u.budget(noDemand).deficit() + u.limit/headroomDivisor
 			if u.limit == 0 || bytes <= 0 {
 				return true
 			}
-			return yield(Excess{Tenant: tenant, Bytes: bytes, RetainPerShard: (u.entryBytes() - bytes) / shards})
+			return yield(Excess{Tenant: tenant, Bytes: bytes, RetainPerShard: (u.entryBytes() - bytes) / heldShards})
 		}
 		for _, t := range s.tenants.Load().all {
 			if !yieldExcess(t.name, &t.usage) {
@@ -169,8 +176,9 @@ func (s *Store) Excess(shards int64) iter.Seq[Excess] {
 }
 
 // Evict frees up to excess.Bytes in the order in which writes evict, but at most 256 entries per
-// call. now is in Unix milliseconds, and clock is as in ApplyWithClock, or nil.
-func (s *Store) Evict(excess Excess, now int64, clock command.ShardClock) {
+// call. heldShards is as in Excess, now is in Unix milliseconds, and clock is as in ApplyWithClock,
+// or nil.
+func (s *Store) Evict(excess Excess, heldShards, now int64, clock command.ShardClock) {
 	sc := s.totalScope()
 	if excess.Tenant != "" {
 		t := s.tenants.Load().find(excess.Tenant)
@@ -181,19 +189,14 @@ func (s *Store) Evict(excess Excess, now int64, clock command.ShardClock) {
 	}
 	bytes, shards := s.measureEvictableShards(sc)
 	excessBytes := bytes - shards*excess.RetainPerShard
-	if excessBytes <= 0 {
-		return
-	}
-	// The shares follow the capacity of the server that is short of memory.
-	b := sc.usage.budget(noDemand)
-	capacity := int64(float64(b.sessions+b.values()) * float64(bytes-excessBytes) / float64(bytes))
-
 	e := &evictor{store: s, header: &command.Header{Now: now, Clock: clock}}
 	e.nextShard = int(sc.usage.evicted[command.EvictableValues].Load()) // continues the rotation
 	for e.evicted < yieldInterval && e.freedBytes < min(excess.Bytes, excessBytes) {
-		b = sc.usage.budget(noDemand)
-		b.capacity = capacity
-		if !e.evictOne(sc, sc.usage.surplus(b, noDemand)) {
+		// The shares are those of the server that is short of memory.
+		newSessions := demand{class: command.ProbationarySessions}
+		b := sc.usage.budget(newSessions)
+		b.capacity = heldShards * excess.RetainPerShard
+		if !e.evictOne(sc, sc.usage.surplus(b, newSessions)) {
 			return
 		}
 	}

@@ -383,11 +383,69 @@ func TestEviction_SparesLockedSessions(t *testing.T) {
 		Header: forKey("slow"), Claim: command.Claim{Token: []byte("t"), Lease: millis(3_600_000)}, SameRequest: true,
 	})
 	fx.flood("bot", "token")
-	fx.store.Evict(Excess{Bytes: floodLimit}, fx.now, nil)
+	fx.store.Evict(Excess{Bytes: floodLimit}, command.Shards, fx.now, nil)
 	for i := 0; fx.open(fmt.Sprint("held", i), "t", 7_200_000).Status == command.OK; i++ {
 	}
 	if !fx.hasSession("slow") {
 		t.Error("a locked session was evicted")
+	}
+}
+
+func TestEviction_LockedSessionsDoNotBlockLogins(t *testing.T) {
+	fx := newFloodFixture(t, Limits{Total: floodLimit})
+	fx.fillCache(floodLimit)
+	for size, i := floodLimit/4, 0; size > 100; i++ { // slow requests hold ever smaller sessions
+		if id := fmt.Sprint("bot", i); size > floodLimit/smallWriteDivisor && fx.visit(id, strings.Repeat("x", size)).Applied {
+			fx.open(id, "slow", 3_600_000)
+		} else {
+			size /= 2
+		}
+	}
+	fx.assertPercent("values", 48, 49, command.EvictableValues)
+	for i := range 100 {
+		if r := fx.visitAs("alice", fmt.Sprint("login", i), strings.Repeat("x", 2000)); !r.Applied {
+			t.Fatalf("login %d = %+v, want it applied", i, r)
+		}
+	}
+	if r := fx.cache("page", 2000); !r.Applied {
+		t.Errorf("cache write = %+v, want it applied", r)
+	}
+}
+
+func TestEviction_ImportIsRefusedRatherThanEvictingItself(t *testing.T) {
+	fx := newFloodFixture(t, Limits{Total: floodLimit})
+	fx.fillCache(floodLimit)
+	copied := 0
+	for ; copied < 1000; copied++ {
+		session := &command.SessionImport{Header: forKey(fmt.Sprint(copied)), Value: make([]byte, 10_000), TTLMillis: 60_000}
+		if r := fx.apply(session); !r.Applied {
+			assertRejected(t, "import", r, command.Full)
+			break
+		}
+	}
+	if stored := fx.memoryStats().Sessions; stored != copied || copied == 0 {
+		t.Errorf("%d sessions were imported, and %d are stored", copied, stored)
+	}
+}
+
+// The shards that a server leads happen to hold far more than their part of the data.
+func TestEvict_SparesLabeledSessionsInLargeShards(t *testing.T) {
+	fx := newFloodFixture(t, Limits{Total: floodLimit})
+	for i := range 100 {
+		fx.visitAs("alice", fmt.Sprint("user", i), strings.Repeat("x", 1000))
+	}
+	fx.mustVisit("bot", strings.Repeat("x", floodLimit/3))
+	fx.open("bot", "slow", 3_600_000)
+	fx.fillCache(floodLimit)
+	botShard := command.ShardOfKey([]byte("bot"))
+	fx.store.canEvict = func(shard int) bool { return shard%8 == botShard%8 }
+	for range 100 {
+		for excess := range fx.store.Excess(command.Shards) {
+			fx.store.Evict(excess, command.Shards, fx.now, nil)
+		}
+	}
+	if s := fx.memoryStats(); s.EvictedLabeled != 0 {
+		t.Errorf("%d labeled sessions were evicted while they fit their share", s.EvictedLabeled)
 	}
 }
 
@@ -444,7 +502,7 @@ func TestEvict_RepeatedRequestsDoNotAddUp(t *testing.T) {
 	fx.flood("bot", "token")
 	requests := slices.Collect(fx.store.Excess(command.Shards))
 	for range 100 {
-		fx.store.Evict(requests[0], fx.now, nil)
+		fx.store.Evict(requests[0], command.Shards, fx.now, nil)
 	}
 	if remaining := slices.Collect(fx.store.Excess(command.Shards)); len(remaining) != 0 {
 		t.Errorf("excess = %+v, want none", remaining)

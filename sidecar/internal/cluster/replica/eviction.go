@@ -15,7 +15,7 @@ func (e *Engine) mayEvict(shard int) bool {
 // server that leads few groups could fill up with replicated entries and reject sessions.
 func (e *Engine) requestEvictions() {
 	isTrusted := e.isEligibleToLead() // a sick server must not cost the others their data
-	replicas := int64(max(1, e.countGroups(func(g *group) bool { return g.raft != nil })))
+	replicas := e.countReplicas()
 	for share := range e.cfg.Store.Excess(replicas * shardsPerGroup) {
 		share.Bytes = max(1, share.Bytes/replicas)
 		for _, g := range e.allGroups() {
@@ -34,5 +34,10 @@ func (e *Engine) requestEvictions() {
 // leads, because the eviction order spans them all.
 func (g *group) evict(share store.Excess) {
 	e := g.engine
-	e.cfg.Store.Evict(share, g.clock.now(e.cfg.Clock()), e.shardClock)
+	e.cfg.Store.Evict(share, e.countReplicas()*shardsPerGroup, g.clock.now(e.cfg.Clock()), e.shardClock)
+}
+
+// countReplicas returns the number of local replicas, and at least 1.
+func (e *Engine) countReplicas() int64 {
+	return int64(max(1, e.countGroups(func(g *group) bool { return g.raft != nil })))
 }

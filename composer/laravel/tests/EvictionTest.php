@@ -93,6 +93,18 @@ final class EvictionTest extends LaravelTestCase
         self::assertSame('limited', $throttle());
     }
 
+    public function testLongLimiterKeysDoNotExhaustMemory(): void
+    {
+        $limiter = $this->app->make(RateLimiter::class);
+        $email = static fn (int $i): string => str_repeat('x', 30_000) . "$i@example.com";
+        for ($i = 0; $i < 300; $i++) {
+            $limiter->hit($email($i), 600);
+        }
+
+        self::assertSame(2, $limiter->hit($email(0), 600));
+        self::assertTrue($this->cache()->add('state', 1, 600));
+    }
+
     public function testStoreCanOptOut(): void
     {
         $state = $this->app->make('cache')->store('state');

@@ -11,13 +11,14 @@ namespace Coatcheck\Laravel\Cache;
  */
 final class Arguments
 {
-    public const MAX_KEY_LENGTH = 65_535;
+    /** Keys often contain user input, and those of rate limiters and locks cannot be evicted. */
+    public const MAX_KEY_LENGTH = 250;
     private const MAX_TOKEN_LENGTH = 255;
 
     /** 100 years. Longer durations, such as PHP_INT_MAX, are a way to say "forever". */
     private const MAX_SECONDS = 3_153_600_000.0;
 
-    /** Returns a key or lock name. One that the daemon would reject is replaced by its hash. */
+    /** Returns a key or lock name. An empty or long one is replaced by its hash. */
     public static function toKey(mixed $key): string
     {
         $key = (string) $key;

@@ -132,7 +132,7 @@ on one of them, start all, and run "coatcheck cluster bootstrap".`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			in := cmd.InOrStdin()
 			if args[0] != "-" {
-				file, err := os.Open(args[0])
+				file, err := fsutil.Open(args[0])
 				if err != nil {
 					return wrapFailure(err)
 				}

@@ -56,6 +56,26 @@ func Open(path string) (*os.File, error) {
 	return file, nil
 }
 
+// MkdirAll is like os.MkdirAll, but follows only the links that Open does.
+func MkdirAll(path string, perm fs.FileMode) error {
+	if _, err := os.Lstat(path); !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	path = filepath.Clean(path)
+	if err := MkdirAll(filepath.Dir(path), perm); err != nil {
+		return err
+	}
+	parent, err := Open(filepath.Dir(path))
+	if err != nil {
+		return err
+	}
+	defer parent.Close()
+	if err := unix.Mkdirat(int(parent.Fd()), filepath.Base(path), uint32(perm)); err != nil && !errors.Is(err, fs.ErrExist) {
+		return &fs.PathError{Op: "mkdir", Path: path, Err: err}
+	}
+	return nil
+}
+
 // link is a symbolic link that walk has followed.
 type link struct {
 	path  string

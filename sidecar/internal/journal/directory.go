@@ -30,7 +30,7 @@ func openDirectoryOn(fsys fsutil.FS, path string) (directory, error) {
 // MakeDir creates the data directory if necessary. It returns an error if the directory is not
 // writable or if another user could replace its files.
 func MakeDir(path string) error {
-	if err := os.MkdirAll(path, 0o700); err != nil {
+	if err := fsutil.MkdirAll(path, 0o700); err != nil {
 		return withHint(path, err)
 	}
 	return CheckDir(path)

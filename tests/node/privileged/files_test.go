@@ -24,6 +24,7 @@ func TestRoot_RefusesLinksOfOtherUsers(t *testing.T) {
 		"import --once --force --user nobody SITE/link",
 		"backup SITE/link/secret",
 		"restore --data SITE/link " + backup,
+		"serve --socket " + h.Path("other.sock") + " --data SITE/link/new",
 		"journal repair SITE/link",
 		"cluster recover --data SITE/link",
 		"cluster rotate-secret add SITE/link/secret",
@@ -75,6 +76,7 @@ func TestRoot_RefusesSpecialFiles(t *testing.T) {
 		kinds[null] = fs.ModeDevice | fs.ModeCharDevice
 	}
 	h.expect(1, "not a regular file", "backup", "--key-file", h.site+"/fifo", h.Path("backup.tar"))
+	h.expect(1, "not a regular file", "restore", "--data", h.Path("restored"), h.site+"/fifo")
 	h.expect(1, "not a regular file", "cluster", "rotate-secret", "add", h.site+"/fifo")
 	for path, kind := range kinds {
 		h.expect(1, "not a regular file", "backup", path)

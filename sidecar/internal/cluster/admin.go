@@ -71,9 +71,11 @@ func (n *Node) ChangeMembership(ctx context.Context, change membership.Change) e
 		if route.NoQuorum && unknownErr == nil {
 			return membership.Reject("group %d has no leader; restore its quorum first", replica.MembershipGroup)
 		}
-		_, err := n.callServer(ctx, route.Leader, adminRequest{Change: &change})
+		attempt := n.newAttempt(1<<replica.MembershipGroup, n.deadlineOf(ctx))
+		_, err := n.callServer(ctx, route.Leader, adminRequest{Change: &change, Attempt: attempt})
 		switch {
 		case errors.Is(err, command.ErrOutcomeUnknown):
+			n.attempts.abandon(attempt)
 			unknownErr = err
 		case !errors.Is(err, command.ErrUnavailable):
 			return err
@@ -190,6 +192,11 @@ func (n *Node) serveAdmin(body []byte) ([]byte, error) {
 }
 
 func (n *Node) executeAdmin(request adminRequest) (response adminResponse, err error) {
+	if request.Attempt != nil {
+		if err := n.engine.CheckAttempt(request.Attempt); err != nil {
+			return response, err
+		}
+	}
 	switch {
 	case request.Status:
 		response.Status = n.localStatus()

@@ -26,9 +26,9 @@ type Host struct {
 	Metrics prometheus.Registerer // optional
 }
 
-// callFunc sends a request to another node and returns the response. An error that wraps
+// CallFunc sends a request to another node and returns the response. An error that wraps
 // transport.ErrNotSent guarantees that the request is never executed.
-type callFunc func(ctx context.Context, to uint64, request []byte) ([]byte, error)
+type CallFunc func(ctx context.Context, to uint64, request []byte) ([]byte, error)
 
 // Executor routes each command to the leader of its key's group.
 //
@@ -40,6 +40,9 @@ type callFunc func(ctx context.Context, to uint64, request []byte) ([]byte, erro
 // its outcome is reported as unknown unless the retry is conclusive. Once a group is known to have
 // no quorum, its commands fail immediately with [command.ErrNoQuorum].
 //
+// A mutation is not executed after its deadline, or after a later attempt or request from this node
+// has reached its group, even if its outcome was reported as unknown.
+//
 // # Does not guarantee
 //
 // Commands that span groups are not atomic, and listings are not point-in-time snapshots. An atomic
@@ -49,21 +52,41 @@ type Executor struct {
 	self       uint64
 	engine     *replica.Engine // nil on an agent
 	routes     *routing.Table
-	call       callFunc
+	call       CallFunc
+	runtime    Runtime
 	serverName func(id uint64) string
 	metrics    *metrics
 	wakeups    wakeRegistry
 	requestIDs requestIDPool
+	attempts   attemptTracker
 }
 
 var _ command.Executor = (*Executor)(nil)
 
-func newExecutor(self uint64, engine *replica.Engine, call callFunc, host Host) *Executor {
-	return &Executor{
-		host: host, self: self, engine: engine, routes: routing.NewTable(self), call: call,
-		serverName: formatID, metrics: newMetrics(host.Metrics),
-	}
+// ExecutorConfig is the configuration of an Executor.
+type ExecutorConfig struct {
+	Self    uint64          // the node's ID
+	Sender  uint64          // see command.Attempt
+	Engine  *replica.Engine // nil on an agent
+	Call    CallFunc
+	Runtime Runtime
+	Host    Host
 }
+
+// NewExecutor returns an Executor without routes. The caller must update and tick its Routes, and
+// then call Reroute. A daemon leaves that to a Node.
+func NewExecutor(cfg ExecutorConfig) *Executor {
+	ex := &Executor{
+		host: cfg.Host, self: cfg.Self, engine: cfg.Engine, routes: routing.NewTable(cfg.Self, cfg.Runtime.Uptime),
+		call: cfg.Call, runtime: cfg.Runtime, serverName: formatID, metrics: newMetrics(cfg.Host.Metrics),
+	}
+	ex.attempts.sender = cfg.Sender
+	ex.attempts.fence = cfg.Runtime.Uptime() // abandons the attempts of this node's previous process
+	return ex
+}
+
+// Routes returns the routing table.
+func (ex *Executor) Routes() *routing.Table { return ex.routes }
 
 func formatID(node uint64) string { return fmt.Sprintf("%016x", node) }
 
@@ -75,7 +98,7 @@ func (ex *Executor) Serve(ctx context.Context, from uint64, request []byte, repl
 	case kind == requestCommand && ex.engine != nil:
 		ex.serveCommand(ctx, from, body, reply)
 	case kind == requestRelay && ex.engine != nil:
-		go func() { reply(ex.relayRequest(ctx, body)) }()
+		ex.runtime.Go(func() { reply(ex.relayRequest(ctx, body)) })
 	default:
 		reply(nil, fmt.Errorf("%w: unsupported request kind %d", errMalformed, kind))
 	}
@@ -85,7 +108,7 @@ func (ex *Executor) Serve(ctx context.Context, from uint64, request []byte, repl
 func (ex *Executor) Do(ctx context.Context, c command.Command) (command.Result, error) {
 	properties := command.PropertiesOf(c)
 	if command.NeedsRequestID(c) {
-		c.Head().RequestID = ex.requestIDs.acquire()
+		c.Head().RequestID = ex.requestIDs.acquire(ex.runtime)
 		defer ex.requestIDs.release(c.Head())
 	}
 	switch c := c.(type) {

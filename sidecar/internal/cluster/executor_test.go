@@ -19,6 +19,8 @@ import (
 const (
 	agentID    = 1
 	leaderName = "leader"
+	firstTerm  = 2 // of a new group
+	testTime   = 1_000_000
 )
 
 var testKeyspace = command.Keyspace{Tenant: "t"}
@@ -35,7 +37,7 @@ func newLeader(t testing.TB) *Executor {
 	elected := make(chan struct{}, membership.Groups)
 	engine := replica.New(replica.Config{
 		Name: leaderName, Replicas: 1, Store: store.New(store.Limits{}), Disk: discardDisk{},
-		Clock: func() int64 { return 1_000_000 }, Random: rand.NewChaCha8([32]byte{}),
+		Clock: func() int64 { return testTime }, Random: rand.NewChaCha8([32]byte{}),
 		ConnectedServers: func() []uint64 { return nil }, OnLeadership: func() { elected <- struct{}{} },
 	})
 	engine.Start()
@@ -45,25 +47,25 @@ func newLeader(t testing.TB) *Executor {
 		<-elected
 	}
 	call := func(context.Context, uint64, []byte) ([]byte, error) { return nil, transport.ErrNotSent }
-	ex := newExecutor(membership.ServerID(leaderName), engine, call, Host{
+	ex := NewExecutor(ExecutorConfig{Self: membership.ServerID(leaderName), Engine: engine, Call: call, Runtime: systemRuntime{}, Host: Host{
 		Wake:        func(command.Keyspace, bool, string) {},
 		Reservation: func(string) tenant.Reservation { return tenant.Reservation{} },
-	})
+	}})
 	ex.routes.UpdateLocal(engine.LocalState())
 	return ex
 }
 
 // newAgent returns the Executor of an agent that routes all groups to the server of newLeader.
-func newAgent(call callFunc) *Executor {
-	ex := newExecutor(agentID, nil, call, Host{})
+func newAgent(call CallFunc) *Executor {
+	ex := NewExecutor(ExecutorConfig{Self: agentID, Call: call, Runtime: systemRuntime{}})
 	for group := range membership.Groups {
-		ex.setLeader(group, membership.ServerID(leaderName), 1)
+		ex.setLeader(group, membership.ServerID(leaderName), firstTerm)
 	}
 	return ex
 }
 
 func (ex *Executor) setLeader(group int, server, term uint64) {
-	leaders := []routing.Leader{{Group: group, Server: server, Term: term}}
+	leaders := []routing.Leader{{Group: group, Server: server, Term: term, Time: testTime}}
 	ex.routes.Update(server, routing.View{ClusterUUID: "uuid", Leaders: leaders})
 }
 

@@ -63,13 +63,15 @@ type errorResponse struct {
 	Message string `cbor:"1,keyasint,omitempty"`
 }
 
-// adminRequest is an operator's request to a server. Exactly one field is set. All are idempotent.
+// adminRequest is an operator's request to a server. Exactly one action is set. All are idempotent.
 type adminRequest struct {
 	Status         bool               `cbor:"1,keyasint,omitempty"`
 	Bootstrap      []string           `cbor:"2,keyasint,omitempty"`
 	Change         *membership.Change `cbor:"3,keyasint,omitempty"`
 	Verify         uint64             `cbor:"4,keyasint,omitempty"` // see replica.Engine.Verify
 	AcceptDataLoss bool               `cbor:"5,keyasint,omitempty"`
+
+	Attempt *command.Attempt `cbor:"15,keyasint,omitempty"` // accompanies Change
 }
 
 // adminResponse has the field that corresponds to the request, if there is one.

@@ -40,16 +40,16 @@ func NewNode(peers *transport.Cluster, server *replica.Config, host Host, log *s
 		cfg.OnLeadership = n.signalLeadership
 		engine = replica.New(cfg)
 	}
-	n.Executor = newExecutor(peers.Self().ID, engine, peers.Call, host)
+	n.Executor = NewExecutor(ExecutorConfig{
+		Self: peers.Self().ID, Sender: senderID(peers.Self().Name), Engine: engine, Call: peers.Call,
+		Runtime: systemRuntime{}, Host: host,
+	})
 	n.serverName = n.nameOf
 	return n
 }
 
 // Engine returns the replica engine, or nil on an agent.
 func (n *Node) Engine() *replica.Engine { return n.engine }
-
-// Routes returns the routing table.
-func (n *Node) Routes() *routing.Table { return n.routes }
 
 // connectedServers returns the other servers to which this node has a connection.
 func (n *Node) connectedServers() (ids []uint64) {
@@ -140,6 +140,7 @@ func (n *Node) runRouting(ctx context.Context) {
 			n.broadcastView()
 		case <-ticker.C:
 			n.routes.Tick()
+			n.Reroute()
 			n.renewReadLeases()
 			ticks++
 			if n.engine != nil && ticks%routing.HeartbeatTicks == 0 {
@@ -151,6 +152,7 @@ func (n *Node) runRouting(ctx context.Context) {
 
 func (n *Node) broadcastView() {
 	view := n.routes.UpdateLocal(n.engine.LocalState())
+	n.Reroute()
 	encoded := command.AppendCBOR(nil, &view)
 	for _, id := range n.connectedServers() {
 		n.peers.Send(id, topicView, encoded)
@@ -185,6 +187,7 @@ func (n *Node) receiveView(from uint64, body []byte) error {
 		return err
 	}
 	n.routes.Update(from, view)
+	n.Reroute()
 	return nil
 }
 

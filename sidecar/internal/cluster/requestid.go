@@ -1,7 +1,6 @@
 package cluster
 
 import (
-	"math/rand/v2"
 	"sync"
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
@@ -14,11 +13,11 @@ type requestIDPool struct {
 	idle []command.RequestID // the last ID of each idle client
 }
 
-func (p *requestIDPool) acquire() command.RequestID {
+func (p *requestIDPool) acquire(runtime Runtime) command.RequestID {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if len(p.idle) == 0 {
-		return command.RequestID{Client: rand.Uint64(), Seq: 1}
+		return command.RequestID{Client: runtime.Random(), Seq: 1}
 	}
 	last := p.idle[len(p.idle)-1]
 	p.idle = p.idle[:len(p.idle)-1]

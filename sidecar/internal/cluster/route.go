@@ -24,13 +24,13 @@ func (ex *Executor) executeWithRetry(ctx context.Context, c command.Command) (co
 		key = batch.Commands[0].Head().Key
 	}
 	group := membership.GroupOfKey(key)
-	start := time.Now()
+	deadline := ex.deadlineOf(ctx)
 	backoff := time.Duration(0)
 	var unknownErr error // set once an attempt may have taken effect
 	for {
 		// Subscribe before reading the route, so that no leader change is missed.
 		changed := ex.routes.Changed()
-		r, err := ex.dispatchCommand(ctx, ex.routes.Route(group), c)
+		r, err := ex.dispatchCommand(ctx, ex.routes.Route(group), c, deadline)
 		switch {
 		case err == nil && (unknownErr == nil || isConclusive(c, r)):
 			return r, nil
@@ -38,7 +38,7 @@ func (ex *Executor) executeWithRetry(ctx context.Context, c command.Command) (co
 			return command.Result{}, unknownErr
 		case errors.Is(err, command.ErrOutcomeUnknown):
 			unknownErr = err
-			if !prepareRetry(c) {
+			if !isRetryable(c) {
 				return command.Result{}, err
 			}
 		case !command.IsTransient(err):
@@ -46,35 +46,34 @@ func (ex *Executor) executeWithRetry(ctx context.Context, c command.Command) (co
 		}
 		if backoff == 0 { // create the timer lazily: most commands succeed on the first attempt
 			var cancel context.CancelFunc
-			ctx, cancel = context.WithDeadline(ctx, start.Add(replica.RequestTimeout))
+			ctx, cancel = ex.runtime.WithDeadline(ctx, deadline)
 			defer cancel()
 			backoff = minRetryBackoff
 		}
-		if !waitForLeader(ctx, &backoff, changed) {
+		if !ex.waitForLeader(ctx, &backoff, changed) {
 			return command.Result{}, cmp.Or(unknownErr, err)
 		}
 		ex.metrics.requestRetries.Inc()
 	}
 }
 
-// prepareRetry reports whether c may be sent again after an attempt with an unknown outcome. If so,
-// it marks the next attempt as a retry.
-func prepareRetry(c command.Command) bool {
-	id := &c.Head().RequestID
-	if id.IsZero() {
-		return command.PropertiesOf(c).Idempotent
+// deadlineOf returns the deadline of a request that starts now.
+func (ex *Executor) deadlineOf(ctx context.Context) time.Time {
+	deadline := ex.runtime.Now().Add(replica.RequestTimeout)
+	if callers, ok := ctx.Deadline(); ok && callers.Before(deadline) {
+		return callers
 	}
-	id.Retry = true
-	return true
+	return deadline
+}
+
+// isRetryable reports whether c may be sent again after an attempt with an unknown outcome.
+func isRetryable(c command.Command) bool {
+	return !c.Head().RequestID.IsZero() || command.PropertiesOf(c).Idempotent
 }
 
 // isConclusive reports whether the result of a retry also settles the earlier attempts.
 func isConclusive(c command.Command, r command.Result) bool {
-	if c.Head().RequestID.IsZero() {
-		return command.IsConclusive(c, r)
-	}
-	// The caller repeats such a command with a larger limit, but under a new request ID.
-	return r.Reason != command.ResponseTooLarge
+	return !c.Head().RequestID.IsZero() || command.IsConclusive(c, r)
 }
 
 // The backoff between attempts. A leader change cuts it short.
@@ -85,12 +84,10 @@ const (
 
 // waitForLeader waits for a leader change or for the backoff, which it then doubles. It returns
 // false if ctx is done.
-func waitForLeader(ctx context.Context, backoff *time.Duration, changed <-chan struct{}) bool {
-	select {
-	case <-changed:
-	case <-time.After(*backoff):
-	case <-ctx.Done():
-	}
+func (ex *Executor) waitForLeader(ctx context.Context, backoff *time.Duration, changed <-chan struct{}) bool {
+	backoffCtx, cancel := ex.runtime.WithDeadline(ctx, ex.runtime.Now().Add(*backoff))
+	defer cancel()
+	ex.runtime.Wait(backoffCtx, changed)
 	*backoff = min(2**backoff, maxRetryBackoff)
 	return ctx.Err() == nil
 }
@@ -98,7 +95,9 @@ func waitForLeader(ctx context.Context, backoff *time.Duration, changed <-chan s
 // dispatchCommand makes one attempt to execute c on the leader. The error wraps
 // command.ErrUnavailable if c had no effect and can be retried, and command.ErrOutcomeUnknown if it
 // may have taken effect.
-func (ex *Executor) dispatchCommand(ctx context.Context, route routing.Route, c command.Command) (command.Result, error) {
+func (ex *Executor) dispatchCommand(
+	ctx context.Context, route routing.Route, c command.Command, deadline time.Time,
+) (command.Result, error) {
 	leader := route.Leader
 	switch {
 	case route.NoQuorum:
@@ -108,7 +107,7 @@ func (ex *Executor) dispatchCommand(ctx context.Context, route routing.Route, c 
 	case leader == ex.self:
 		return ex.executeLocally(ctx, leader, c)
 	}
-	r, err := ex.forwardCommand(ctx, leader, c)
+	r, err := ex.forwardCommand(ctx, leader, c, deadline)
 	switch {
 	case err == nil:
 		ex.metrics.executed.Inc()
@@ -125,21 +124,44 @@ func (ex *Executor) dispatchCommand(ctx context.Context, route routing.Route, c 
 // executeLocally executes c on this server, waits for the commit and wakes the affected waiters.
 func (ex *Executor) executeLocally(ctx context.Context, requester uint64, c command.Command) (command.Result, error) {
 	r, future, err := ex.engine.Execute(c)
-	if err == nil {
-		err = ex.engine.Await(ctx, c, r, future)
+	if future != nil {
+		err = ex.awaitCommit(ctx, c, r, future)
 	}
 	ex.updateWaiters(requester, c, r, err)
 	return r, err
 }
 
+func (ex *Executor) awaitCommit(ctx context.Context, c command.Command, r command.Result, future *replica.Future) error {
+	start := ex.runtime.Now()
+	ex.runtime.Wait(ctx, future.Done())
+	return ex.engine.Outcome(c, r, future, ex.runtime.Now().Sub(start))
+}
+
 // forwardCommand executes c on a remote leader, through a relay if the leader is unreachable.
-func (ex *Executor) forwardCommand(ctx context.Context, leader uint64, c command.Command) (command.Result, error) {
+func (ex *Executor) forwardCommand(
+	ctx context.Context, leader uint64, c command.Command, deadline time.Time,
+) (r command.Result, err error) {
+	attempt := ex.newAttempt(groupsOf(c), deadline)
+	defer func() {
+		if errors.Is(err, command.ErrOutcomeUnknown) && command.PropertiesOf(c).Mutates {
+			ex.attempts.abandon(attempt)
+		}
+	}()
+	if isRetryable(c) {
+		var cancel context.CancelCauseFunc
+		ctx, cancel = context.WithCancelCause(ctx)
+		defer cancel(nil)
+		ex.attempts.track(attempt, pendingAttempt{leader: leader, cancel: cancel})
+		defer ex.attempts.untrack(attempt)
+	}
 	request := make([]byte, 0, 256)
 	nextHop := ex.routes.NextHop(leader)
 	if nextHop != leader {
 		request = command.AppendCBOR(append(request, requestRelay), &relayHeader{Leader: leader})
 	}
+	c.Head().Attempt = attempt
 	request = command.AppendRequest(append(request, requestCommand), c)
+	c.Head().Attempt = nil
 	response, err := ex.call(ctx, nextHop, request)
 	if err != nil {
 		return command.Result{}, classifyCallError(err)
@@ -195,12 +217,12 @@ func (ex *Executor) serveCommand(ctx context.Context, from uint64, body []byte, 
 	maxBytes := c.Head().MaxResponseBytes
 	c.Head().MaxResponseBytes = min(maxBytes, tenant.UnreservedBytes)
 	if !c.Op().SingleKey() {
-		go ex.serveWithReservation(ctx, from, c, maxBytes, reply)
+		ex.runtime.Go(func() { ex.serveWithReservation(ctx, from, c, maxBytes, reply) })
 		return
 	}
 	r, future, err := ex.engine.Execute(c)
 	if err == nil && r.Reason == command.ResponseTooLarge {
-		go ex.serveWithReservation(ctx, from, c, maxBytes, reply)
+		ex.runtime.Go(func() { ex.serveWithReservation(ctx, from, c, maxBytes, reply) })
 		return
 	}
 	finish := func(err error) {
@@ -211,7 +233,7 @@ func (ex *Executor) serveCommand(ctx context.Context, from uint64, body []byte, 
 		finish(err)
 		return
 	}
-	go func() { finish(ex.engine.Await(ctx, c, r, future)) }()
+	ex.runtime.Go(func() { finish(ex.awaitCommit(ctx, c, r, future)) })
 }
 
 // serveWithReservation executes a command that may be slow or have a large response. The requester

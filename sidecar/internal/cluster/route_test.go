@@ -4,10 +4,12 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"runtime"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/membership"
 	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/transport"
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 	"github.com/coatcheck/coatcheck/sidecar/internal/command/commandtest"
@@ -147,6 +149,73 @@ func TestDo_FailsImmediatelyWithoutQuorum(t *testing.T) {
 		}
 		if elapsed := time.Since(start); elapsed > 0 {
 			t.Errorf("the requests waited for %v", elapsed)
+		}
+	})
+}
+
+// The first attempt of a flush stays in the network until a later write has been acknowledged.
+func TestForward_RequestWithUnknownOutcomeIsNotExecutedAfterNextOne(t *testing.T) {
+	for name, next := range map[string]func(*Executor) *Executor{
+		"same process": func(ex *Executor) *Executor { return ex },
+		"after a restart": func(ex *Executor) *Executor {
+			for stoppedAt := ex.runtime.Uptime(); ex.runtime.Uptime() == stoppedAt; {
+				runtime.Gosched()
+			}
+			return newAgent(ex.call)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			leader := newLeader(t)
+			var delayed []byte
+			ex := newAgent(func(ctx context.Context, _ uint64, request []byte) ([]byte, error) {
+				if delayed == nil {
+					delayed = request
+					return nil, transport.ErrNoResponse
+				}
+				return serve(ctx, leader, request)
+			})
+			flush := &command.Flush{Header: command.Header{Keyspace: testKeyspace}}
+			if _, err := ex.Do(t.Context(), flush); !errors.Is(err, command.ErrOutcomeUnknown) {
+				t.Fatalf("error = %v, want ErrOutcomeUnknown", err)
+			}
+			header := command.ForKey(testKeyspace, []byte("k"))
+			_, err := next(ex).Do(t.Context(), &command.Set{Header: header})
+			check.Must(t, err)
+			_, err = serve(t.Context(), leader, delayed)
+			check.Must(t, err)
+			if r, err := leader.Do(t.Context(), &command.Get{Header: header}); err != nil || !r.Found {
+				t.Errorf("after the late flush: found = %v, error = %v", r.Found, err)
+			}
+		})
+	}
+}
+
+// bubbleRuntime has the uptime of a synctest bubble.
+type bubbleRuntime struct{ systemRuntime }
+
+func (bubbleRuntime) Uptime() int64 { return time.Now().UnixMilli() }
+
+func TestReroute_RetriesRequestThatWaitsForFormerLeader(t *testing.T) {
+	const silent, elected = 7 << 32, 8 << 32
+	synctest.Test(t, func(t *testing.T) {
+		ex := NewExecutor(ExecutorConfig{Self: agentID, Runtime: bubbleRuntime{}})
+		ex.call = func(ctx context.Context, to uint64, _ []byte) ([]byte, error) {
+			if to == silent {
+				<-ctx.Done()
+				return nil, transport.ErrNoResponse
+			}
+			return encodeResponse(&command.Get{}, command.Result{}, nil), nil
+		}
+		get := &command.Get{Header: command.ForKey(testKeyspace, []byte("k"))}
+		ex.setLeader(membership.GroupOfKey(get.Key), silent, 1)
+		time.AfterFunc(time.Second/2, ex.Reroute)
+		time.AfterFunc(time.Second, func() {
+			ex.setLeader(membership.GroupOfKey(get.Key), elected, 2)
+			ex.Reroute()
+		})
+		start := time.Now()
+		if _, err := ex.Do(t.Context(), get); err != nil || time.Since(start) != time.Second {
+			t.Errorf("error = %v after %v, want a response after 1s", err, time.Since(start))
 		}
 	})
 }

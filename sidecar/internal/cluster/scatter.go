@@ -7,10 +7,10 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"sync"
+	"sync/atomic"
+	"time"
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/membership"
-	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/replica"
 	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/routing"
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 )
@@ -72,7 +72,8 @@ func (sub *subrequest) narrowBatch(batch *command.Batch) {
 // command.ErrIncompatible or command.ErrUnavailable otherwise. Even then it returns the last
 // subrequest for each shard.
 func (ex *Executor) scatter(ctx context.Context, c command.Command, shards command.ShardSet) ([]*subrequest, error) {
-	ctx, cancel := context.WithTimeout(ctx, replica.RequestTimeout)
+	deadline := ex.deadlineOf(ctx)
+	ctx, cancel := ex.runtime.WithDeadline(ctx, deadline)
 	defer cancel()
 	backoff := minRetryBackoff
 	var done, unfinished []*subrequest
@@ -83,7 +84,7 @@ func (ex *Executor) scatter(ctx context.Context, c command.Command, shards comma
 		changed := ex.routes.Changed()
 		var retryable []error
 		var retried []*subrequest
-		for _, attempt := range ex.dispatchAll(ctx, ex.splitByLeader(c, shards)) {
+		for _, attempt := range ex.dispatchAll(ctx, ex.splitByLeader(c, shards), deadline) {
 			attempt.uncertain = uncertain
 			switch {
 			case attempt.err == nil:
@@ -92,8 +93,7 @@ func (ex *Executor) scatter(ctx context.Context, c command.Command, shards comma
 				retryable = append(retryable, attempt.err)
 				retried = append(retried, attempt)
 				continue
-			case errors.Is(attempt.err, command.ErrOutcomeUnknown) &&
-				(prepareRetry(c) || command.PropertiesOf(attempt.cmd).Idempotent):
+			case errors.Is(attempt.err, command.ErrOutcomeUnknown) && isRetryable(attempt.cmd):
 				if command.PropertiesOf(attempt.cmd).Mutates {
 					unknownErr = attempt.err
 					for shard := range attempt.shards.All() {
@@ -109,7 +109,7 @@ func (ex *Executor) scatter(ctx context.Context, c command.Command, shards comma
 			}
 			shards.Remove(attempt.shards)
 		}
-		if len(retryable) > 0 && waitForLeader(ctx, &backoff, changed) {
+		if len(retryable) > 0 && ex.waitForLeader(ctx, &backoff, changed) {
 			ex.metrics.requestRetries.Inc()
 			continue
 		}
@@ -133,17 +133,23 @@ func (ex *Executor) scatter(ctx context.Context, c command.Command, shards comma
 }
 
 // dispatchAll attempts each subrequest once, concurrently, and waits for all of them.
-func (ex *Executor) dispatchAll(ctx context.Context, subrequests []*subrequest) []*subrequest {
-	var wg sync.WaitGroup
+func (ex *Executor) dispatchAll(ctx context.Context, subrequests []*subrequest, deadline time.Time) []*subrequest {
+	var finished atomic.Int32
+	allFinished := make(chan struct{})
 	for i, sub := range subrequests {
-		dispatch := func() { sub.result, sub.err = ex.dispatchCommand(ctx, sub.route, sub.cmd) }
-		if i == len(subrequests)-1 { // saves a goroutine
-			dispatch()
-		} else {
-			wg.Go(dispatch)
+		dispatch := func() {
+			sub.result, sub.err = ex.dispatchCommand(ctx, sub.route, sub.cmd, deadline)
+			if int(finished.Add(1)) == len(subrequests) {
+				close(allFinished)
+			}
 		}
+		if i < len(subrequests)-1 {
+			ex.runtime.Go(dispatch)
+			continue
+		}
+		dispatch() // saves a goroutine
+		ex.runtime.Wait(context.WithoutCancel(ctx), allFinished)
 	}
-	wg.Wait()
 	return subrequests
 }
 

@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"context"
+	"maps"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -58,7 +59,7 @@ func (ex *Executor) updateWaiters(requester uint64, c command.Command, r command
 	case err != nil:
 		return
 	case remote && (r.Status == command.Busy || c.Op() == command.OpGetVersion):
-		w.subscribe(waitKeyOf(c), requester, time.Now())
+		w.subscribe(waitKeyOf(c), requester, ex.runtime.Now())
 		return
 	case !remote && !w.hasSubscribers.Load():
 		return
@@ -143,7 +144,8 @@ func (w *wakeRegistry) popSubscribers(keys []waitKey) map[uint64][]waitKey {
 // sendWakeups asynchronously notifies the subscribers other than the requester. Errors are ignored
 // because waiters also poll.
 func (ex *Executor) sendWakeups(byNode map[uint64][]waitKey, requester uint64) {
-	for node, keys := range byNode {
+	for _, node := range slices.Sorted(maps.Keys(byNode)) {
+		keys := byNode[node]
 		if node == requester {
 			continue
 		}
@@ -153,10 +155,10 @@ func (ex *Executor) sendWakeups(byNode map[uint64][]waitKey, requester uint64) {
 			continue
 		}
 		ex.metrics.wakesSent.Inc()
-		go func() {
+		ex.runtime.Go(func() {
 			defer ex.wakeups.inflight.Add(-1)
 			_, _ = ex.call(context.Background(), node, appendWakeRequest([]byte{requestWake}, keys))
-		}()
+		})
 	}
 }
 

@@ -24,6 +24,8 @@ type Header struct {
 	RequestID RequestID `cbor:"5,keyasint,omitzero"`
 	// Caller restricts a command on one session to that session's owner.
 	Caller Caller `cbor:"6,keyasint,omitzero"`
+	// Attempt is set by a cluster's Executor while it forwards the command.
+	Attempt *Attempt `cbor:"7,keyasint,omitzero"`
 	// ClientCaches means that the client reads the near cache itself, and so benefits from a fill
 	// even if the daemon would not.
 	ClientCaches bool `cbor:"-"`
@@ -41,11 +43,30 @@ type Header struct {
 type RequestID struct {
 	Client uint64 `cbor:"1,keyasint,omitzero"` // random
 	Seq    uint64 `cbor:"2,keyasint,omitzero"` // increases with each request; 0 means no ID
-	Retry  bool   `cbor:"3,keyasint,omitzero"` // an earlier attempt has an unknown outcome
 }
 
 // IsZero reports whether the request has no ID.
 func (id RequestID) IsZero() bool { return id.Seq == 0 }
+
+// Attempt places one transmission of a request among all those of its sender, so that a leader can
+// reject it if it arrives late.
+type Attempt struct {
+	// Sender identifies the forwarding node. It survives a restart, but not a reboot.
+	Sender uint64 `cbor:"1,keyasint,omitzero"`
+	// Number never decreases. It follows the uptime of the sender's host, in ms.
+	Number int64 `cbor:"2,keyasint,omitzero"`
+	// Fence exceeds the Number of every mutation whose response the sender has stopped waiting for.
+	Fence int64 `cbor:"3,keyasint,omitzero"`
+	// Targets has one element for each group of the request.
+	Targets []AttemptTarget `cbor:"4,keyasint,omitzero"`
+}
+
+// AttemptTarget limits when a replication group may execute an Attempt.
+type AttemptTarget struct {
+	Group    int    `cbor:"1,keyasint,omitzero"`
+	Term     uint64 `cbor:"2,keyasint,omitzero"`
+	Deadline int64  `cbor:"3,keyasint,omitzero"` // ms on the group's clock
+}
 
 // NeedsRequestID reports whether c is safe to retry with a request ID, but not without one.
 func NeedsRequestID(c Command) bool {
@@ -165,8 +186,7 @@ func Unblocks(c Command, r Result) bool {
 }
 
 // IsConclusive reports whether the result of a retry is definitive even though an earlier attempt
-// has an unknown outcome. For example, Busy is not, because a delayed attempt may still acquire the
-// lock. Neither is a rejection that the earlier attempt may have caused.
+// has an unknown outcome. A rejection that the earlier attempt may have caused is not.
 func IsConclusive(c Command, r Result) bool {
 	if x, ok := c.(concluder); ok {
 		return x.conclusive(r)

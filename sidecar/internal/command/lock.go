@@ -108,7 +108,7 @@ func (c *LockAcquire) LockGrant() *Grant { return &c.Response }
 // A downgrade from exclusive to shared admits other shared holders.
 func (c *LockAcquire) unblocks(r Result) bool { return c.Shared && r.Status == OK }
 
-func (*LockAcquire) conclusive(r Result) bool { return r.Status == OK }
+func (*LockAcquire) conclusive(r Result) bool { return r.Status == OK || r.Status == Busy }
 
 // LockRenew extends the lease of a named lock, or is refused with NotHolder.
 type LockRenew struct {

@@ -45,8 +45,8 @@ func (c *SessionOpen) LockGrant() *Grant { return &c.Response.Grant }
 
 func (c *SessionOpen) responseSize() int64 { return int64(len(c.Response.Value)) }
 
-func (c *SessionOpen) conclusive(Result) bool {
-	return len(c.Token) == 0 || c.Response.Locked
+func (c *SessionOpen) conclusive(r Result) bool {
+	return len(c.Token) == 0 || c.Response.Locked || r.Status == Busy
 }
 
 // Guard identifies the SessionOpen on which a write is based. The store rejects stale writes.

@@ -115,7 +115,9 @@ func (c *Client) acquireDetached(ctx context.Context, cmd command.Acquirer) (com
 
 // releaseDetached does not retry: by then the token's owner may have acquired the lock again.
 func (c *Client) releaseDetached(h *heldLock) {
-	if err := c.locker.revokeLock(h, releaseTimeout); err != nil {
+	ctx, end := c.locker.background.begin(h.holdID)
+	defer end()
+	if err := c.locker.revokeLock(ctx, h, releaseTimeout); err != nil {
 		c.locker.limitedLog.Warn("failed to release the lock of a canceled request", append(h.logAttrs(), "error", err)...)
 	}
 }

@@ -71,6 +71,7 @@ func (c *Client) Do(ctx context.Context, cmd command.Command) (command.Result, e
 			return c.tryAcquire(ctx, cmd)
 		}
 	case *command.LockRenew:
+		c.locker.background.supersede(cmd, cmd.Token)
 		if cmd.Bound || c.findGranted(holdIDOf(cmd, cmd.Token)) != nil {
 			return c.renewBound(ctx, cmd)
 		}
@@ -139,6 +140,7 @@ func (c *Client) findGranted(id holdID) *heldLock {
 
 func (c *Client) tryAcquire(ctx context.Context, cmd command.Acquirer) (command.Result, error) {
 	claim := cmd.LockClaim()
+	mayBeHeld := c.locker.background.supersede(cmd, claim.Token)
 	open, isSession := cmd.(*command.SessionOpen)
 	if !isSession && !claim.Bound {
 		return c.acquireDetached(ctx, cmd)
@@ -150,7 +152,8 @@ func (c *Client) tryAcquire(ctx context.Context, cmd command.Acquirer) (command.
 		open.Generation = open.Response.Generation
 	}
 	granted := err == nil && r.Status == command.OK
-	if !granted && !errors.Is(err, command.ErrOutcomeUnknown) {
+	mayBeHeld = mayBeHeld || errors.Is(err, command.ErrOutcomeUnknown)
+	if !granted && !mayBeHeld {
 		return r, err
 	}
 	h := newHeldLock(ctx, cmd)
@@ -332,6 +335,8 @@ func (c *Client) untrackLock(id holdID) {
 // renewLease extends the lease of a tracked lock. It untracks the lock if it has been lost or has
 // reached its maximum hold time.
 func (c *Client) renewLease(h *heldLock) {
+	task, end := c.locker.background.begin(h.holdID)
+	defer end()
 	if !c.isTracked(h) {
 		return
 	}
@@ -342,13 +347,16 @@ func (c *Client) renewLease(h *heldLock) {
 		return
 	}
 	cmd := h.renewCommand(max(time.Millisecond, min(h.lease, remaining)))
-	ctx, cancel := context.WithTimeout(context.Background(), h.lease/3)
+	ctx, cancel := context.WithTimeout(task, h.lease/3)
 	defer cancel()
 	r, err := c.locker.executeAndNotify(ctx, cmd)
 	next := min(h.lease, remaining) / 3
+	isSuperseded := task.Err() != nil
 	if err != nil {
-		c.locker.logRenewalFailure(h.lockID, err)
 		next = min(next, renewRetryInterval)
+	}
+	if err != nil && !isSuperseded {
+		c.locker.logRenewalFailure(h.lockID, err)
 	}
 	if r.Status == command.Refused {
 		if c.isTracked(h) { // otherwise it was released during the renewal
@@ -358,7 +366,7 @@ func (c *Client) renewLease(h *heldLock) {
 		return
 	}
 	// If the renewal raced with the release, it may have reacquired the session lock.
-	if h.abandoned.Load() {
+	if h.abandoned.Load() && !isSuperseded {
 		c.releaseAbandoned(h)
 		return
 	}
@@ -457,36 +465,46 @@ func (c *Client) releaseAll(remaining map[holdID]*heldLock) {
 // releaseAbandoned releases a lock on behalf of its holder. Transient failures are retried in the
 // background for the duration of the lease.
 func (c *Client) releaseAbandoned(h *heldLock) {
-	err := c.locker.revokeLock(h, releaseTimeout)
-	if err == nil {
+	task, end := c.locker.background.begin(h.holdID)
+	err := c.locker.revokeLock(task, h, releaseTimeout)
+	if err == nil || task.Err() != nil {
+		end()
 		return
 	}
 	retryable := errors.Is(err, command.ErrOutcomeUnknown) || errors.Is(err, command.ErrUnavailable) || errors.Is(err, command.ErrReadOnly)
 	c.locker.cfg.Log.Warn("failed to release abandoned lock; it will expire",
 		"lock", h.logValue(), "retrying", retryable, "error", err)
-	if retryable {
-		go c.locker.retryRevoke(h, time.Now().Add(h.lease))
+	if !retryable {
+		end()
+		return
 	}
+	go func() {
+		defer end()
+		c.locker.retryRevoke(task, h, time.Now().Add(h.lease))
+	}()
 }
 
-// retryRevoke retries until the release succeeds, the deadline passes or the locker stops.
-func (l *Locker) retryRevoke(h *heldLock, deadline time.Time) {
+// retryRevoke retries until the release succeeds, the deadline passes, ctx is done or the locker
+// stops.
+func (l *Locker) retryRevoke(ctx context.Context, h *heldLock, deadline time.Time) {
 	ticker := time.NewTicker(releaseRetryInterval)
 	defer ticker.Stop()
 	for time.Now().Before(deadline) {
 		select {
 		case <-ticker.C:
+		case <-ctx.Done():
+			return
 		case <-l.stopping:
 			return
 		}
-		if l.revokeLock(h, releaseRetryTimeout) == nil {
+		if l.revokeLock(ctx, h, releaseRetryTimeout) == nil {
 			return
 		}
 	}
 }
 
-func (l *Locker) revokeLock(h *heldLock, timeout time.Duration) error {
-	ctx, cancel := context.WithTimeout(context.Background(), timeout)
+func (l *Locker) revokeLock(ctx context.Context, h *heldLock, timeout time.Duration) error {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	r, err := l.executeAndNotify(ctx, h.revokeCommand())
 	if !wasExecuted(err) {

@@ -254,3 +254,50 @@ func TestWake_SignalsQueueHead(t *testing.T) {
 		f.assertWaiting(second, "the second waiter")
 	})
 }
+
+// A framework's lock object keeps its token from one request of a worker to the next.
+func TestBackgroundRelease_DoesNotFreeReacquiredLock(t *testing.T) {
+	for _, kind := range boundLockKinds {
+		runWithFixture(t, nil, func(f *fixture, c *Client) {
+			f.mustAcquire(c, kind("a"))
+			f.intercept(func(context.Context, command.Command) (*stubResponse, bool) {
+				return &stubResponse{err: command.ErrOutcomeUnknown}, true
+			})
+			c.EndRequest()
+			f.intercept(nil)
+			f.mustAcquire(c, kind("a"))
+			time.Sleep(2 * releaseRetryInterval)
+			if f.isFree(kind("")) {
+				t.Errorf("%v: the retry of an earlier release freed the lock", kind("").Op())
+			}
+		})
+	}
+}
+
+func TestBackgroundRenewal_DoesNotShortenReacquiredLock(t *testing.T) {
+	runWithFixture(t, nil, func(f *fixture, c *Client) {
+		leaderReturns := make(chan struct{})
+		f.mustAcquire(c, lock("a", true))
+		f.intercept(func(ctx context.Context, cmd command.Command) (*stubResponse, bool) {
+			if cmd.Op() != command.OpLockRenew {
+				return nil, false
+			}
+			select {
+			case <-leaderReturns:
+				return nil, false
+			case <-ctx.Done():
+				return &stubResponse{err: command.ErrOutcomeUnknown}, true
+			}
+		})
+		time.Sleep(f.locker.cfg.Lease/3 + time.Millisecond)
+		c.Do(f.ctx, release(lock("a", true)))
+		detached := lock("a", false)
+		detached.Lease = time.Hour
+		f.mustAcquire(c, detached)
+		close(leaderReturns)
+		time.Sleep(time.Hour - time.Minute)
+		if f.isFree(lock("", true)) {
+			t.Error("the renewal of an earlier acquisition shortened the lease")
+		}
+	})
+}

@@ -43,6 +43,8 @@ type Locker struct {
 	stopOnce   sync.Once
 	limitedLog *slog.Logger // rate-limited, for events that clients can trigger at will
 
+	background backgroundTasks
+
 	held     atomic.Int64 // number of bound locks of all clients
 	waiting  atomic.Int64 // number of waiters in all queues
 	watching atomic.Int64 // number of running watches

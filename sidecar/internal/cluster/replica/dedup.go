@@ -127,9 +127,7 @@ func (g *group) applyOnce(c command.Command) (r command.Result, err error) {
 		switch cached := g.responses.lookup(id.Client); {
 		case cached.seq < id.Seq:
 			r = g.engine.cfg.Store.ApplyWithClock(c, g.engine.shardClock)
-			// A retry is recorded even if it changed nothing. Otherwise a delayed first attempt
-			// could still take effect and contradict the response.
-			if r.Changed || id.Retry && r.Reason != command.ResponseTooLarge {
+			if r.Changed {
 				g.cacheResponse(c, r)
 			}
 		case cached.seq == id.Seq && cached.response != nil:

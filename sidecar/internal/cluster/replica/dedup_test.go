@@ -8,8 +8,8 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 )
 
-func withRequestID[C command.Command](c C, seq uint64, retry bool) C {
-	c.Head().RequestID = command.RequestID{Client: 7, Seq: seq, Retry: retry}
+func withRequestID[C command.Command](c C, seq uint64) C {
+	c.Head().RequestID = command.RequestID{Client: 7, Seq: seq}
 	return c
 }
 
@@ -43,12 +43,12 @@ func TestRequestID_RetryReturnsFirstResponse(t *testing.T) {
 			sim.awaitConvergence()
 			key := keysInGroup(0, 1)[0]
 			leader, others := sim.leaderOf(0)
-			sim.mustExecute(leader, withRequestID(incr(key), 1, false))
+			sim.mustExecute(leader, withRequestID(incr(key), 1))
 			sim.awaitConvergence()
 			between(sim, leader, others)
 			sim.advance(3000)
 			for seq := range int64(2) {
-				c := withRequestID(incr(key), uint64(seq+1), true)
+				c := withRequestID(incr(key), uint64(seq+1))
 				sim.mustExecute(others[0], c)
 				if c.Response.Number != seq+1 {
 					t.Errorf("request %d returned %d", seq+1, c.Response.Number)
@@ -58,22 +58,14 @@ func TestRequestID_RetryReturnsFirstResponse(t *testing.T) {
 	}
 }
 
-func TestRequestID_DelayedAttemptIsNotExecuted(t *testing.T) {
+func TestRequestID_SupersededRequestIsNotExecuted(t *testing.T) {
 	sim := newSimulation(t, 1, 1)
 	sim.awaitConvergence()
 	node := sim.nodes[0]
 	keys := keysInGroup(0, 2)
 	key := keys[0]
-	sim.mustExecute(node, setnx(key, 1))
-	if sim.mustExecute(node, withRequestID(setnx(key, 1), 1, true)).Applied {
-		t.Fatal("SET NX overwrote a key")
-	}
-	sim.mustExecute(node, &command.Delete{Header: command.ForKey(simKeyspace, key)})
-	if sim.mustExecute(node, withRequestID(setnx(key, 1), 1, false)).Applied {
-		t.Error("the first attempt took effect after its retry had failed")
-	}
-	sim.mustExecute(node, withRequestID(incr(keys[1]), 2, false))
-	_, _, err := node.engine.Execute(withRequestID(setnx(key, 1), 1, false))
+	sim.mustExecute(node, withRequestID(incr(keys[1]), 2))
+	_, _, err := node.engine.Execute(withRequestID(setnx(key, 1), 1))
 	if !errors.Is(err, command.ErrOutcomeUnknown) {
 		t.Errorf("attempt of a superseded request: error = %v, want ErrOutcomeUnknown", err)
 	}
@@ -88,7 +80,7 @@ func TestRequestID_DeduplicatesBatchPerGroup(t *testing.T) {
 		for group := range size {
 			batch.Commands = append(batch.Commands, incr(keysInGroup(group, 1)[0]))
 		}
-		sim.mustExecute(sim.nodes[0], withRequestID(batch, 1, size == Groups))
+		sim.mustExecute(sim.nodes[0], withRequestID(batch, 1))
 		for group, c := range batch.Commands {
 			if n := c.(*command.Incr).Response.Number; n != 1 {
 				t.Errorf("counter in group %d = %d, want 1", group, n)

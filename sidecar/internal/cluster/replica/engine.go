@@ -83,6 +83,7 @@ type failpoints struct {
 	trustWallClock   bool  // lead after a restart without asking the voters for the time
 	extraLeaseMillis int64 // extend leases beyond the safe duration
 
+	unorderedAttempts   bool // execute forwarded commands however late they arrive
 	resumeAfterTransfer bool // stay in the term of a leadership transfer
 	leadWhenDiverged    bool // make a diverged store authoritative without an operator
 	discardEarly        bool // discard a replica as soon as it fails or the leader has applied its removal

@@ -71,7 +71,7 @@ func TestEntries_AreSplitBetweenCommands(t *testing.T) {
 	for seq := range uint64(commands) {
 		batch := setMany(keys, testEntryBytes/4)
 		batch.Atomic = true
-		applyInGroup(t, e, withRequestID(batch, seq+1, false))
+		applyInGroup(t, e, withRequestID(batch, seq+1))
 	}
 	if n := checkEntrySizes(t, e); n != commands {
 		t.Errorf("%d atomic commands were logged in %d entries", commands, n)
@@ -86,7 +86,7 @@ func TestEntries_OversizedCommandChangesNothing(t *testing.T) {
 		"RENAME": &command.Rename{Header: command.ForKey(simKeyspace, keys[0]), NewKey: keys[1]},
 		"SET":    setMany(keys, testEntryBytes).Commands[1],
 		"MULTI":  transaction,
-		"MSET":   withRequestID(setMany(keys, testEntryBytes/3), 1, false),
+		"MSET":   withRequestID(setMany(keys, testEntryBytes/3), 1),
 	} {
 		t.Run(name, func(t *testing.T) {
 			e := newLimitedEngine()

@@ -85,6 +85,7 @@ type leadership struct {
 	term        uint64
 	leaseExpiry atomic.Int64 // ms
 	closed      atomic.Bool  // new commands are rejected
+	attempts    attemptOrder
 }
 
 // proposal maps a log index to the sequence number of the entry's last record.

@@ -39,7 +39,8 @@ func (c *invariantChecker) failf(node *simNode, format string, args ...any) {
 
 func (f failpoints) isSafe() bool {
 	return !f.skipQuorumWait && !f.ignoreDivergence && !f.trustWallClock && f.extraLeaseMillis == 0 &&
-		!f.transferWithReadLeases && !f.voteWithReadLeases && !f.resumeAfterTransfer && !f.leadWhenDiverged && !f.discardEarly
+		!f.transferWithReadLeases && !f.voteWithReadLeases && !f.resumeAfterTransfer && !f.leadWhenDiverged && !f.discardEarly &&
+		!f.unorderedAttempts
 }
 
 func (c *invariantChecker) checkServer(node *simNode) {

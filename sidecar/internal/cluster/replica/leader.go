@@ -1,7 +1,6 @@
 package replica
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"slices"
@@ -24,22 +23,17 @@ var (
 // start to wait for a quorum.
 const maxAsyncBacklog = 20_000
 
-// Await blocks until the future that Execute returned for c and r completes, or ctx is done. The
-// future may be nil. The error wraps command.ErrOutcomeUnknown if the command may have taken effect,
-// and command.ErrUnavailable otherwise.
-func (e *Engine) Await(ctx context.Context, c command.Command, r command.Result, future *Future) (err error) {
-	if future == nil {
-		return nil
-	}
-	start := time.Now()
+// Outcome returns the outcome of a command for which Execute returned r and a future, after the
+// caller has waited for the given time. A future that is not done has timed out. The error wraps
+// command.ErrOutcomeUnknown if the command may have taken effect, and command.ErrUnavailable otherwise.
+func (e *Engine) Outcome(c command.Command, r command.Result, future *Future, waited time.Duration) error {
+	e.metrics.commitLatency.Observe(waited.Seconds())
 	select {
 	case <-future.done:
-		err = future.result()
-	case <-ctx.Done():
-		err = errQuorumTimeout
+		return classifyCommitError(c, r, future.result())
+	default:
+		return classifyCommitError(c, r, errQuorumTimeout)
 	}
-	e.metrics.commitLatency.Observe(time.Since(start).Seconds())
-	return classifyCommitError(c, r, err)
 }
 
 // classifyCommitError wraps a non-nil err in command.ErrOutcomeUnknown if the command may have
@@ -55,7 +49,7 @@ func classifyCommitError(c command.Command, r command.Result, err error) error {
 }
 
 // Execute applies c to the local store, if this server leads all groups of c. If it returns a
-// future, the response must be withheld until Await succeeds.
+// future, the response must be withheld until that is done; see Outcome.
 func (e *Engine) Execute(c command.Command) (r command.Result, future *Future, err error) {
 	var buf [1]*group
 	groups := e.groupsOf(c, buf[:0])
@@ -72,8 +66,18 @@ func (e *Engine) Execute(c command.Command) (r command.Result, future *Future, e
 		c.Head().Now = max(c.Head().Now, g.clock.now(now))
 	}
 	defer endCommands(groups)
-	e.maybeStall()
 	properties := command.PropertiesOf(c)
+	if c.Head().Attempt != nil {
+		if properties.Mutates {
+			defer finishAttempt(c, leaderships)
+		}
+		for i, g := range groups {
+			if err := g.admitAttempt(leaderships[i], c, properties.Mutates); err != nil {
+				return r, nil, err
+			}
+		}
+	}
+	e.maybeStall()
 	r, err = e.applyCommand(c, properties, groups)
 	e.maybeStall()
 	if err != nil {

@@ -140,6 +140,9 @@ type Future struct {
 	done      chan struct{} // closed when remaining reaches 0
 }
 
+// Done returns a channel that is closed when f completes.
+func (f *Future) Done() <-chan struct{} { return f.done }
+
 // waitFor adds a waiter to f, which it creates if f is nil. A new future cannot complete until the
 // caller calls complete once more.
 func (f *Future) waitFor(list *waitList, w waiter) *Future {

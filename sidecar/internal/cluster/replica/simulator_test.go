@@ -216,7 +216,7 @@ func (node *simNode) start() {
 	} else {
 		node.startEngine()
 	}
-	node.routes = routing.NewTable(node.id)
+	node.routes = routing.NewTable(node.id, node.clock)
 	node.startCache()
 	node.scheduleTick(node.incarnation, 1)
 }

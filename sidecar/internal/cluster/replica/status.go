@@ -78,6 +78,7 @@ func (e *Engine) LocalState() routing.LocalState {
 	for n := range e.groups {
 		if l := e.groups[n].leadership.Load(); l != nil && now < l.leaseExpiry.Load() {
 			state.Terms[n] = l.term
+			state.Times[n] = e.groups[n].clock.now(now)
 		}
 	}
 	return state

@@ -173,7 +173,7 @@ func (node *simNode) sendExactlyOnce(c command.Command, client, seq uint64, done
 	var attempt func(unknownErr error)
 	attempt = func(unknownErr error) {
 		sent := command.Clone(c) // a delayed attempt must not overwrite the response
-		sent.Head().RequestID = command.RequestID{Client: client, Seq: seq, Retry: unknownErr != nil}
+		sent.Head().RequestID = command.RequestID{Client: client, Seq: seq}
 		if sim.retryWithNewID && unknownErr != nil {
 			sent.Head().RequestID.Client = sim.random.Uint64()
 		}

@@ -4,8 +4,8 @@
 // merges the views into a Table. A stale Table only delays requests: a server that is not the
 // leader rejects them, and the sender retries.
 //
-// The package performs no I/O and measures time in ticks, so a node that was paused does not blame
-// the silence on the others.
+// The package performs no I/O and measures silence in ticks, so a node that was paused does not
+// blame it on the others.
 package routing
 
 import (
@@ -13,6 +13,7 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"github.com/coatcheck/coatcheck/sidecar/internal/clock"
 	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/membership"
 )
 
@@ -42,6 +43,7 @@ type View struct {
 type LocalState struct {
 	ClusterUUID string
 	Terms       [membership.Groups]uint64 // of the groups whose lease it holds; 0 for the others
+	Times       [membership.Groups]int64  // the clocks of the same groups, ms
 	Electing    uint64                    // see View
 }
 
@@ -51,6 +53,7 @@ type Leader struct {
 	Group  int    `cbor:"1,keyasint,omitempty"`
 	Server uint64 `cbor:"2,keyasint,omitempty"`
 	Term   uint64 `cbor:"3,keyasint,omitempty"`
+	Time   int64  `cbor:"4,keyasint,omitempty"` // the group's clock, ms
 }
 
 // Route is where to send the requests of a group.
@@ -64,6 +67,9 @@ type Route struct {
 // Table holds a node's routes. It is safe for concurrent use, and its lookups do not block.
 type Table struct {
 	self       uint64
+	now        clock.Func
+	terms      [membership.Groups]atomic.Uint64
+	offsets    [membership.Groups]atomic.Int64 // group time minus now
 	routes     [membership.Groups]atomic.Pointer[Route]
 	reachable  atomic.Pointer[[]uint64] // other servers of the cluster, sorted
 	changed    atomic.Pointer[chan struct{}]
@@ -90,8 +96,8 @@ type contact struct {
 }
 
 // NewTable returns the empty Table of the node self.
-func NewTable(self uint64) *Table {
-	t := &Table{self: self, servers: make(map[uint64]contact)}
+func NewTable(self uint64, now clock.Func) *Table {
+	t := &Table{self: self, now: now, servers: make(map[uint64]contact)}
 	t.changed.Store(new(make(chan struct{})))
 	t.reachable.Store(new([]uint64))
 	for group := range t.routes {
@@ -109,6 +115,12 @@ func (t *Table) switchCluster(uuid string) {
 
 // Route returns the route of a group.
 func (t *Table) Route(group int) Route { return *t.routes[group].Load() }
+
+// Term returns the term of a group's last known leader.
+func (t *Table) Term(group int) uint64 { return t.terms[group].Load() }
+
+// Time estimates the clock of a group, in ms. It lags by the latency of the fastest recent View.
+func (t *Table) Time(group int) int64 { return t.now() + t.offsets[group].Load() }
 
 // IsAvailable reports whether a group has a leader, or is expected to have one again shortly.
 func (t *Table) IsAvailable(group int) bool {
@@ -149,7 +161,7 @@ func (t *Table) UpdateLocal(state LocalState) View {
 	local := View{ClusterUUID: state.ClusterUUID, Electing: state.Electing}
 	for group, term := range state.Terms {
 		if term != 0 {
-			local.Leaders = append(local.Leaders, Leader{Group: group, Server: t.self, Term: term})
+			local.Leaders = append(local.Leaders, Leader{Group: group, Server: t.self, Term: term, Time: state.Times[group]})
 		}
 	}
 	t.Update(t.self, local)
@@ -159,6 +171,7 @@ func (t *Table) UpdateLocal(state LocalState) View {
 	for _, g := range t.groups {
 		if g.leader.Server != 0 && g.leader.Server != t.self && state.ClusterUUID == t.uuid &&
 			g.firstHandTick >= 0 && t.ticks-g.firstHandTick <= HeartbeatTicks+1 {
+			g.leader.Time = t.Time(g.leader.Group)
 			local.Leaders = append(local.Leaders, g.leader)
 		}
 	}
@@ -215,9 +228,13 @@ func (t *Table) updateLeader(from uint64, leader Leader) {
 	if leader.Term < g.leader.Term {
 		return
 	}
-	if leader != g.leader {
+	offset := leader.Time - t.now()
+	if leader.Server == g.leader.Server && leader.Term == g.leader.Term {
+		offset = max(offset, t.offsets[leader.Group].Load()-1) // the decay allows for clock drift
+	} else {
 		*g = groupState{leader: leader, firstHandTick: -1}
 	}
+	t.offsets[leader.Group].Store(offset)
 	g.reportedTick = t.ticks
 	if from == leader.Server {
 		g.firstHandTick = t.ticks
@@ -250,7 +267,7 @@ func (t *Table) publish() {
 		if c, ok := t.servers[route.Leader]; ok && c.uuid != t.uuid {
 			route.Leader = 0 // the name now belongs to a server with another disk
 		}
-		if route != t.Route(group) {
+		if t.terms[group].Swap(g.leader.Term) != g.leader.Term || route != t.Route(group) {
 			t.routes[group].Store(new(route))
 			changed = true
 		}

@@ -21,7 +21,7 @@ func assertRoute(t *testing.T, table *Table, want Route) {
 }
 
 func TestUpdate_KeepsHighestTerm(t *testing.T) {
-	table := NewTable(agent)
+	table := NewTable(agent, stoppedClock)
 	changed := table.Changed()
 	table.Update(serverB, viewOf("x", serverB, 2))
 	table.Update(serverA, viewOf("x", serverA, 1))
@@ -35,7 +35,7 @@ func TestUpdate_KeepsHighestTerm(t *testing.T) {
 }
 
 func TestTick_ReportsLostQuorum(t *testing.T) {
-	table := NewTable(agent)
+	table := NewTable(agent, stoppedClock)
 	table.Update(serverA, viewOf("x", serverA, 1))
 	for range noQuorumTicks {
 		table.Tick()
@@ -49,7 +49,7 @@ func TestTick_ReportsLostQuorum(t *testing.T) {
 }
 
 func TestTick_WaitsLongerForRunningElection(t *testing.T) {
-	table := NewTable(agent)
+	table := NewTable(agent, stoppedClock)
 	table.Update(serverA, viewOf("x", serverA, 1))
 	for range maxElectionTicks {
 		table.Tick()
@@ -61,7 +61,7 @@ func TestTick_WaitsLongerForRunningElection(t *testing.T) {
 }
 
 func TestNextHop_RelaysToUnreachableLeader(t *testing.T) {
-	table := NewTable(agent)
+	table := NewTable(agent, stoppedClock)
 	table.Update(serverA, viewOf("x", serverA, 1))
 	for tick := range 2 * noQuorumTicks {
 		table.Update(serverB, viewOf("x", serverA, 1))
@@ -79,7 +79,7 @@ func TestNextHop_RelaysToUnreachableLeader(t *testing.T) {
 
 // Otherwise two servers could keep telling each other that a dead leader is alive.
 func TestUpdateLocal_RepeatsOnlyFirstHandReports(t *testing.T) {
-	table := NewTable(4 << 32)
+	table := NewTable(4<<32, stoppedClock)
 	table.Update(serverB, viewOf("x", serverA, 1))
 	if view := table.UpdateLocal(LocalState{ClusterUUID: "x"}); len(view.Leaders) > 0 {
 		t.Errorf("view repeats hearsay: %+v", view)
@@ -98,7 +98,7 @@ func TestUpdateLocal_RepeatsOnlyFirstHandReports(t *testing.T) {
 }
 
 func TestUpdate_FollowsOneClusterAtATime(t *testing.T) {
-	table := NewTable(agent)
+	table := NewTable(agent, stoppedClock)
 	table.Update(serverA, viewOf("old", serverA, 9))
 	table.Update(serverB, viewOf("new", serverB, 1))
 	assertRoute(t, table, Route{Leader: serverA})
@@ -115,7 +115,7 @@ func TestUpdate_FollowsOneClusterAtATime(t *testing.T) {
 
 // After an offline recovery, one old server returns and is the first to reach a new agent.
 func TestUpdate_PrefersClusterWithLeaders(t *testing.T) {
-	table := NewTable(agent)
+	table := NewTable(agent, stoppedClock)
 	table.Update(serverA, View{ClusterUUID: "old"})
 	table.Update(serverB, viewOf("new", serverB, 1))
 	table.Update(serverA, View{ClusterUUID: "old"})
@@ -124,7 +124,7 @@ func TestUpdate_PrefersClusterWithLeaders(t *testing.T) {
 
 // The operator bootstraps restored servers through an agent that kept running.
 func TestUpdate_ReachesServersAfterClusterIsGone(t *testing.T) {
-	table := NewTable(agent)
+	table := NewTable(agent, stoppedClock)
 	table.Update(serverA, viewOf("old", serverA, 1))
 	for range noQuorumTicks + 1 {
 		table.Tick()
@@ -137,8 +137,28 @@ func TestUpdate_ReachesServersAfterClusterIsGone(t *testing.T) {
 }
 
 func TestUpdate_ServerStaysInItsCluster(t *testing.T) {
-	table := NewTable(serverA)
+	table := NewTable(serverA, stoppedClock)
 	table.UpdateLocal(LocalState{ClusterUUID: "own"})
 	table.Update(serverB, viewOf("other", serverB, 1))
 	assertRoute(t, table, Route{})
+}
+
+func stoppedClock() int64 { return 0 }
+
+func TestTime_FollowsFastestView(t *testing.T) {
+	now := int64(0)
+	table := NewTable(agent, func() int64 { return now })
+	report := func(term uint64, time int64) {
+		table.Update(serverA, View{ClusterUUID: "uuid", Leaders: []Leader{{Server: serverA, Term: term, Time: time}}})
+	}
+	report(1, 5000)
+	now = 3000
+	report(1, 5200) // delayed
+	if got := table.Time(0); got != 7999 {
+		t.Errorf("after a delayed view: time = %d, want 7999", got)
+	}
+	report(2, 6000)
+	if got := table.Time(0); got != 6000 {
+		t.Errorf("in a new term: time = %d, want 6000", got)
+	}
 }

@@ -23,6 +23,7 @@
 //
 //   - Committed writes survive a process crash. A power failure loses nothing with [Always], and
 //     at most one second plus the duration of an fsync with [EverySec].
+//   - [Local] does not reveal a change before it is committed, unless the journal is not writable.
 //   - Beyond the watermark, pages and whole segments may be lost in any order. Open keeps the
 //     records before the first gap there, and drops the rest with a warning. Any other corruption
 //     or missing file is an error that names the file, the offset and the repair command. A

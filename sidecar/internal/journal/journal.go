@@ -76,6 +76,7 @@ type Journal struct {
 
 	compactor *compactor
 	store     *store.Store
+	changes   keyChanges
 	clock     clockKeeper
 	lock      fsutil.File // nil until Open succeeds
 
@@ -147,6 +148,7 @@ func (j *Journal) open() error {
 	j.clock.save()
 	if j.cfg.Cluster == nil {
 		j.store.OnChange(j.Append)
+		j.store.OnKeyChange(j.trackChange)
 	}
 	j.compactor.adjustReserve()
 	j.startWrites()

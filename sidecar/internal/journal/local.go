@@ -15,6 +15,8 @@ type Persister interface {
 	Ready() error
 	// Commit blocks until all earlier changes have the configured durability.
 	Commit() error
+	// CommitKey is like Commit, but need not wait for the changes of other keys.
+	CommitKey(key []byte) error
 }
 
 // Local is the executor of a standalone node. It applies commands to an in-process store.
@@ -29,8 +31,9 @@ func NewLocal(s *store.Store, now clock.Func, p Persister) *Local {
 	return &Local{store: s, clock: func(int) int64 { return now() }, persister: p}
 }
 
-// Do implements command.Executor. It returns once the change is persisted. If that fails, the
-// outcome depends on the [command.Durability] of c.
+// Do implements command.Executor. It returns once the change is persisted, and any change by
+// another client that the response reveals. If that fails, reads succeed nevertheless, and the
+// outcome of a write depends on its [command.Durability].
 func (l *Local) Do(_ context.Context, c command.Command) (command.Result, error) {
 	if l.persister != nil && command.PropertiesOf(c).Mutates {
 		if err := l.persister.Ready(); err != nil && command.PropertiesOf(c).Durability == command.Required {
@@ -41,11 +44,47 @@ func (l *Local) Do(_ context.Context, c command.Command) (command.Result, error)
 		c.Head().Now = l.clock(0)
 	}
 	r := l.store.ApplyWithClock(c, l.clock)
-	if l.persister == nil || !r.Changed {
+	if l.persister == nil {
 		return r, nil
 	}
-	if err := l.persister.Commit(); err != nil && command.PropertiesOf(c).Durability != command.BestEffort {
+	var err error
+	if r.Changed {
+		err = l.persister.Commit()
+	} else {
+		err = l.commitObserved(c)
+	}
+	if err != nil && promisesDurability(c, r) {
 		return r, fmt.Errorf("%w: %w", command.ErrNotDurable, err)
 	}
 	return r, nil
+}
+
+// commitObserved persists the changes on which the response to c may depend. Statistics, listings
+// and dumps do not wait: operators need them when the disk hangs.
+func (l *Local) commitObserved(c command.Command) error {
+	if c.Op().SingleKey() {
+		return l.persister.CommitKey(c.Head().Key)
+	}
+	switch c := c.(type) {
+	case *command.Batch:
+		for _, member := range c.Commands {
+			if err := l.commitObserved(member); err != nil {
+				return err
+			}
+		}
+		return nil
+	case *command.Scan, *command.RandomKey, *command.CountKeys:
+		return l.persister.Commit()
+	}
+	if command.PropertiesOf(c).Mutates {
+		return l.persister.Commit()
+	}
+	return nil
+}
+
+// promisesDurability reports whether a client relies on the outcome to survive a restart. That
+// includes a write that found nothing left to do, such as a repeated logout.
+func promisesDurability(c command.Command, r command.Result) bool {
+	p := command.PropertiesOf(c)
+	return p.Durability != command.BestEffort && (r.Changed || p.Mutates && r.Status == command.OK)
 }

@@ -3,12 +3,16 @@ package journal
 import (
 	"errors"
 	"fmt"
+	"sync"
+	"syscall"
 	"testing"
 	"time"
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 	"github.com/coatcheck/coatcheck/sidecar/internal/command/commandtest"
+	"github.com/coatcheck/coatcheck/sidecar/internal/fsutil/faultfs"
 	"github.com/coatcheck/coatcheck/sidecar/internal/store"
+	"github.com/coatcheck/coatcheck/tools/dev/check"
 )
 
 var testKeyspace = command.Keyspace{Tenant: "t"}
@@ -20,6 +24,8 @@ type fakePersister struct {
 }
 
 func (persister *fakePersister) Ready() error { return persister.ready }
+
+func (*fakePersister) CommitKey([]byte) error { return nil }
 
 func (persister *fakePersister) Commit() error {
 	persister.commits++
@@ -143,5 +149,104 @@ func TestLocal_ServesReadOnlyBatchOnFullDisk(t *testing.T) {
 	}
 	if r, err := local.Do(t.Context(), batch); err != nil || !r.Applied {
 		t.Errorf("got %+v, %v", r, err)
+	}
+}
+
+// One client's change is applied, but its goroutine has not reached Commit. Another client's response
+// depends on that change, and then the daemon is killed.
+func TestLocal_ResponseSurvivesCrashWithChangesOfOthers(t *testing.T) {
+	header := func(key string) command.Header { return *setCommand(key, "").Head() }
+	changes := map[string]command.Command{
+		"set":    setCommand("k", "new"),
+		"delete": &command.Delete{Header: header("k")},
+		"flush":  &command.Flush{Header: header("")},
+		"rename": &command.Rename{Header: header("k"), NewKey: []byte("renamed")},
+		"batch":  &command.Batch{Header: header(""), Commands: []command.Command{setCommand("a", "1"), setCommand("k", "new")}},
+	}
+	observers := map[string]command.Command{
+		"get":                &command.Get{Header: header("k")},
+		"near cache fill":    &command.Fill{Header: header("k")},
+		"wait":               &command.GetVersion{Header: header("k")},
+		"conditional delete": &command.Delete{Header: header("k"), If: command.IfEqual, Expected: []byte("old")},
+		"pipeline":           &command.Batch{Commands: []command.Command{&command.TTL{Header: header("b")}, &command.Get{Header: header("k")}}},
+		"scan":               &command.Scan{Limit: 10},
+		"rename":             &command.Rename{Header: header("existing"), NewKey: []byte("k"), NoOverwrite: true},
+	}
+	for changeName, change := range changes {
+		for observerName, observer := range observers {
+			cfg := Config{Dir: t.TempDir(), PersistValues: true, Fsync: Never}
+			s, j := mustOpen(t, cfg)
+			set(t, s, j, "k", "old")
+			set(t, s, j, "existing", "v")
+			s.Apply(change)
+			_, err := NewLocal(s, func() int64 { return now }, j).Do(t.Context(), observer)
+			check.Must(t, err)
+			crash(j)
+			restarted, j := mustOpen(t, cfg)
+			if got, want := get(restarted, "k"), get(s, "k"); got != want {
+				t.Errorf("%s after %s: k = %s after the crash, want %s", observerName, changeName, got, want)
+			}
+			crash(j)
+		}
+	}
+}
+
+func TestLocal_ReadsOnHungAndFullDisk(t *testing.T) {
+	dir := t.TempDir()
+	disk, err := faultfs.New(dir)
+	check.Must(t, err)
+	s, j := mustOpen(t, Config{Dir: dir, PersistValues: true, FS: disk})
+	defer crash(j)
+	local := NewLocal(s, func() int64 { return now + 1000 }, j)
+	header := func(key string) command.Header { return *setCommand(key, "").Head() }
+	s.Apply(&command.Set{Header: header("expired"), Value: []byte("v"), Expiry: command.Expiry{TTLMillis: 1}})
+	set(t, s, j, "deleted", "v")
+	set(t, s, j, "other", "v")
+	hung, resume := make(chan struct{}), make(chan struct{})
+	signalHung := sync.OnceFunc(func() { close(hung) })
+	disk.SetHook(func(faultfs.Op) error {
+		signalHung()
+		<-resume
+		return syscall.ENOSPC
+	})
+	deleted := make(chan error)
+	deleteKey := func() {
+		_, err := local.Do(t.Context(), &command.Batch{Commands: []command.Command{&command.Delete{Header: header("deleted")}}})
+		deleted <- err
+	}
+	go deleteKey()
+	<-hung
+	for _, c := range []command.Command{
+		&command.Get{Header: header("other")}, &command.Get{Header: header("expired")}, &command.GetStats{}, &command.ListHeldLocks{},
+	} {
+		_, err := local.Do(t.Context(), c)
+		check.Must(t, err)
+	}
+
+	close(resume)
+	if err := <-deleted; !errors.Is(err, command.ErrNotDurable) {
+		t.Errorf("delete: %v, want ErrNotDurable", err)
+	}
+	if r, err := local.Do(t.Context(), &command.Get{Header: header("deleted")}); err != nil || r.Found {
+		t.Errorf("get on a full disk: %+v, %v; want a miss", r, err)
+	}
+}
+
+// A second logout finds nothing to do, but a restart would undo the first.
+func TestLocal_RepeatedDestroyIsNotDurableEither(t *testing.T) {
+	dir := t.TempDir()
+	disk, err := faultfs.New(dir)
+	check.Must(t, err)
+	s, j := mustOpen(t, Config{Dir: dir, FS: disk})
+	defer crash(j)
+	local := NewLocal(s, func() int64 { return now }, j)
+	args := commandtest.Args{"Key": []byte("id"), "Value": []byte("data"), "TTLMillis": 60_000}
+	_, err = local.Do(t.Context(), commandtest.New(command.OpSessionCommit, args))
+	check.Must(t, err)
+	disk.SetHook(func(faultfs.Op) error { return syscall.ENOSPC })
+	for attempt := range 2 {
+		if _, err := local.Do(t.Context(), commandtest.New(command.OpSessionDestroy, args)); !errors.Is(err, command.ErrNotDurable) {
+			t.Errorf("attempt %d: %v, want ErrNotDurable", attempt, err)
+		}
 	}
 }

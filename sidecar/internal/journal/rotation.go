@@ -122,7 +122,7 @@ func (w *writer) resumeAfter(cut cutoff) {
 		return
 	}
 	w.pending.discard(cut.pendingBytes)
-	w.committedBytes += uint64(cut.pendingBytes)
+	w.committedBytes.Add(uint64(cut.pendingBytes))
 	w.poisoned = 0
 	w.clearFailure()
 }

@@ -21,15 +21,13 @@ type writer struct {
 	onGrowth func()
 
 	// mu guards the fields of this block and the next.
-	mu             sync.Mutex
-	writeDone      sync.Cond // signaled when writing becomes false
-	pending        recordQueue
-	spare          []byte // the buffer of the previous write, for reuse
-	appendedBytes  uint64 // total bytes ever added to pending
-	committedBytes uint64 // prefix of appendedBytes that satisfies the fsync policy
-	writing        bool   // a goroutine is using seg without holding mu
-	segmentBytes   int64  // in the segments that follow the last snapshot
-	spaceCheckAt   int64  // see onGrowth
+	mu           sync.Mutex
+	writeDone    sync.Cond // signaled when writing becomes false
+	pending      recordQueue
+	spare        []byte // the buffer of the previous write, for reuse
+	writing      bool   // a goroutine is using seg without holding mu
+	segmentBytes int64  // in the segments that follow the last snapshot
+	spaceCheckAt int64  // see onGrowth
 
 	failure error // nil while the journal is writable
 	// poisoned is the number of a segment whose fsync failed, or zero. The journal stays
@@ -48,6 +46,10 @@ type writer struct {
 	// syncMu orders the periodic fsync and that of a sealed segment, so that the watermark never
 	// passes unsynced data, and no fsync consumes the error that another should have seen.
 	syncMu sync.Mutex
+
+	// These are changed only with mu held.
+	appendedBytes  atomic.Uint64 // total bytes ever added to pending
+	committedBytes atomic.Uint64 // prefix of appendedBytes that satisfies the fsync policy
 
 	failed   atomic.Bool // mirrors failure != nil, so that Ready needs no lock
 	unsynced atomic.Bool // the next Tick must fsync
@@ -104,7 +106,7 @@ func (w *writer) Append(record []byte) {
 		w.omittedRecords++
 		return
 	}
-	w.appendedBytes += uint64(w.pending.add(record))
+	w.appendedBytes.Add(uint64(w.pending.add(record)))
 }
 
 // Ready returns nil if the journal is writable. Otherwise it returns an error wrapping
@@ -120,10 +122,16 @@ func (w *writer) Ready() error {
 
 // Commit blocks until all buffered records satisfy the fsync policy. Concurrent calls share one
 // write. After an error, which wraps ErrNotWritable, the changes exist in memory but may be lost.
-func (w *writer) Commit() error {
+func (w *writer) Commit() error { return w.commitUpTo(w.appendedBytes.Load()) }
+
+// commitUpTo is a Commit of the records up to the given value of appendedBytes.
+func (w *writer) commitUpTo(want uint64) error {
+	if w.committedBytes.Load() >= want {
+		return nil
+	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	for want := w.appendedBytes; w.committedBytes < want; {
+	for w.committedBytes.Load() < want {
 		switch {
 		case w.failure != nil:
 			return w.failure
@@ -143,12 +151,12 @@ const flushRetryInterval = 100 * time.Millisecond
 // success, unless the journal is closed first.
 func (w *writer) Flush(onCommit func()) bool {
 	w.mu.Lock()
-	want := w.appendedBytes
+	want := w.appendedBytes.Load()
 	// The kernel may block writes to a file that is being synced.
-	if w.committedBytes < want && w.cfg.Fsync != Always && !w.syncing.Load() && !w.writing && w.failure == nil {
+	if w.committedBytes.Load() < want && w.cfg.Fsync != Always && !w.syncing.Load() && !w.writing && w.failure == nil {
 		w.writeLocked()
 	}
-	done := w.committedBytes >= want
+	done := w.committedBytes.Load() >= want
 	w.mu.Unlock()
 	if done {
 		return true
@@ -192,7 +200,7 @@ func (w *writer) writeLocked() {
 		w.pending.prepend(records)
 		w.markFailed(err, w.seg)
 	} else {
-		w.committedBytes += uint64(records.size)
+		w.committedBytes.Add(uint64(records.size))
 		w.segmentBytes += int64(n)
 		if cap(records.last) <= maxRetainedBuffer {
 			w.spare = records.last

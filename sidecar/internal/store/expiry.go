@@ -7,9 +7,7 @@ package store
 // recordExpiry emits the record of an expiry. It does not set Result.Changed: the command that
 // noticed the expiry may be a read or may be rejected, and must not be treated as a write.
 func (sh *shard) recordExpiry(r record) {
-	changed := sh.changed
-	sh.emitRecord(r)
-	sh.changed = changed
+	sh.recordIncidentally(func() { sh.emitRecord(r) })
 }
 
 // expire removes an expired value. The revision of the removal depends only on the value, not on

@@ -19,7 +19,7 @@ const (
 	recHash          recordKind = 5  // a complete hash
 	recHashSet       recordKind = 6  // hash fields that were set
 	recHashDelete    recordKind = 7  // hash fields that were deleted
-	recValueMeta     recordKind = 8  // a value's expiry and revision
+	recValueMeta     recordKind = 8  // a value's expiry
 	recValueDelete   recordKind = 9  // removal of a value
 	recValueAppend   recordKind = 10 // bytes appended to a string
 	recFlushBucket   recordKind = 11 // removal of a bucket's values from a set of shards
@@ -111,6 +111,11 @@ func (s *Store) OnChange(sink func(record []byte)) {
 	s.recordPerShard = false
 }
 
+// OnKeyChange registers a function that is told which key a command or an eviction has changed, once
+// the sink has the record. An empty key stands for any key. Expiry is not reported, because it
+// repeats itself after a restart. notify runs with the shard locked, and must not retain the key.
+func (s *Store) OnKeyChange(notify func(key []byte)) { s.notifyKeyChange = notify }
+
 // OnShardChange is like OnChange for a store whose shards are replicated independently: a
 // multi-shard change emits separate records for each shard. If canEvict is not nil, eviction is
 // restricted to the shards that it accepts.
@@ -131,7 +136,6 @@ func (sh *shard) emitRecord(r record) {
 	if sh.store.sink == nil {
 		return
 	}
-	sh.changed = true
 	buf := bufferPool.Get().(*[]byte)
 	*buf = r.append((*buf)[:0])
 	if sh.pendingBatch == nil {
@@ -142,6 +146,27 @@ func (sh *shard) emitRecord(r record) {
 	if cap(*buf) <= maxPooledBuffer {
 		bufferPool.Put(buf)
 	}
+	if !sh.isIncidental {
+		sh.markChanged(r.key)
+	}
+}
+
+func (sh *shard) markChanged(key []byte) {
+	sh.changed = true
+	switch {
+	case sh.store.notifyKeyChange == nil:
+	case sh.pendingBatch == nil:
+		sh.store.notifyKeyChange(key)
+	default:
+		sh.pendingKeys = append(sh.pendingKeys, key)
+	}
+}
+
+// recordIncidentally runs emit, whose records do not count as changes: no response waits for them.
+func (sh *shard) recordIncidentally(emit func()) {
+	sh.isIncidental = true
+	emit()
+	sh.isIncidental = false
 }
 
 // recordAtomically runs f and reports whether it emitted records. Unless records are per shard, it
@@ -156,12 +181,16 @@ func (s *Store) recordAtomically(shards []*shard, f func()) (changed bool) {
 		}
 	}
 	f()
-	for _, sh := range shards {
-		sh.pendingBatch = nil
-		changed = changed || sh.changed
-	}
 	if len(batch) > 1 {
 		s.sink(-1, batch)
+	}
+	for _, sh := range shards {
+		for _, key := range sh.pendingKeys {
+			s.notifyKeyChange(key)
+		}
+		sh.pendingBatch = nil
+		sh.pendingKeys = nil
+		changed = changed || sh.changed
 	}
 	return changed
 }

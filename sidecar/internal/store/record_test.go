@@ -336,3 +336,79 @@ func FuzzRestore(f *testing.F) {
 		}
 	})
 }
+
+// Records that change only a part of an entry are replayed over states that are newer than they
+// are. Each history keeps to one key and a few operations, and is checked after every record,
+// because the next complete record would hide a defect.
+func TestRestore_ConvergesOverAnyLaterSnapshot(t *testing.T) {
+	families := [][]command.Op{
+		{command.OpAppend, command.OpExpire, command.OpSet, command.OpDelete, command.OpHashSet, command.OpIncr},
+		{command.OpHashSet, command.OpHashDelete, command.OpExpire, command.OpHashIncr, command.OpSet, command.OpFlush},
+		{command.OpLockAcquire, command.OpLockRelease, command.OpLockRenew, command.OpLockForceRelease},
+		{command.OpSessionOpen, command.OpSessionCommit, command.OpSessionRelease, command.OpSessionRenew,
+			command.OpSessionDestroy, command.OpSessionImport, command.OpSessionRevoke, command.OpSessionForceRelease},
+		singleKeyOps,
+	}
+	key := []byte("k")
+	shard := command.ShardOfKey(key)
+	checksum := func(s *Store) (sum uint64) {
+		s.Checksum(shard, func(c uint64) { sum = c })
+		return sum
+	}
+	type state struct {
+		records  int
+		snapshot []byte
+		checksum uint64
+	}
+	restored := newStore()
+	for seed := range uint64(300) {
+		rnd := rand.New(rand.NewPCG(seed, 11))
+		ops := families[int(seed)%len(families)]
+		now := int64(1_700_000_000_000)
+		original := newStore()
+		log := captureRecords(original)
+		var states []state
+		for range 16 {
+			now += rnd.Int64N(200)
+			c := randomCommand(rnd, ops[rnd.IntN(1+rnd.IntN(len(ops)))], now) // the first ones are the most common
+			c.Head().Key = key
+			c.Head().Keyspace.Bucket = ""
+			original.Apply(c)
+			states = append(states, state{len(*log), original.AppendSnapshot(nil, shard), checksum(original)})
+		}
+		for taken, snapshot := range states {
+			for from := range snapshot.records {
+				restore(t, restored, snapshot.snapshot)
+				replayed := from
+				for _, want := range states[taken:] {
+					restore(t, restored, (*log)[replayed:want.records]...)
+					replayed = want.records
+					if checksum(restored) != want.checksum {
+						t.Fatalf("seed %d: wrong state after records %d to %d, over a snapshot of the first %d:\n%.80q",
+							seed, from, replayed, snapshot.records, *log)
+					}
+				}
+			}
+		}
+	}
+}
+
+// The version of a missing key must not go back, or a client would miss a deletion.
+func TestRestore_ReplayedFlushKeepsLaterRemovals(t *testing.T) {
+	fx, restored := newFixture(t), newFixture(t)
+	other := command.ForKey(fx.keyspace, []byte("k"))
+	other.Keyspace.Bucket = "other"
+	fx.apply(&command.Set{Header: other, Value: []byte("v")})
+	log := captureRecords(fx.store)
+	fx.set("k", "v", 0)
+	fx.apply(&command.Flush{})
+	fx.apply(&command.Delete{Header: other})
+	restore(t, restored.store, fx.store.AppendSnapshot(nil, command.ShardOfKey(other.Key)))
+	restore(t, restored.store, *log...)
+	version := func(fx *fixture) uint64 {
+		return commandtest.Run(fx.apply, &command.GetVersion{Header: other}).Response.Version
+	}
+	if got, want := version(restored), version(fx); got != want {
+		t.Errorf("version = %d, want %d", got, want)
+	}
+}

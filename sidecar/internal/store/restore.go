@@ -196,7 +196,10 @@ func (sh *shard) restoreValue(r *record, c *command.Header) {
 		sh.unlinkValue(v)
 		return
 	case recValueMeta:
+		// An expiry does not change the revision. The record's is older if the value comes from a
+		// later snapshot, and the appends that follow that snapshot must still find their base.
 		sh.setExpiry(v, r.expiresAt)
+		return
 	case recValueAppend:
 		if v.hash != nil || v.revision != r.baseRevision || v.length() != r.baseLength {
 			return // already applied, or superseded by a later record

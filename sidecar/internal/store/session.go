@@ -210,9 +210,7 @@ func (sh *shard) openSession(sess *session, c *command.SessionOpen) command.Resu
 	case isPromoted:
 		// Like an expiry, this is recorded without counting as a write. A read must not wait for
 		// the disk or a quorum, and the next request repeats the change if it is lost.
-		changed := sh.changed
-		sh.saveSession(sess, c.Now)
-		sh.changed = changed
+		sh.recordIncidentally(func() { sh.saveSession(sess, c.Now) })
 	default:
 		sess.lastUse = c.Now
 		sh.chargeSession(sess, int64(sess.cost))

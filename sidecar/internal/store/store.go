@@ -10,16 +10,17 @@ import (
 // Store holds the values, sessions and locks of all tenants. It is safe for concurrent use and must
 // be created with [New].
 type Store struct {
-	limits         Limits
-	total          usage
-	tenants        atomic.Pointer[tenantSet]
-	tenantsMu      sync.Mutex                     // serializes tenant creation
-	sink           func(shard int, record []byte) // receives change records; may be nil
-	recordPerShard bool                           // never emit a record that spans shards
-	canEvict       func(shard int) bool           // nil allows eviction from every shard
-	cacheTracker   CacheTracker                   // may be nil
-	maxWriteBytes  int                            // see LimitWrites; 0 means no limit
-	encrypted      bool                           // see MarkEncrypted
+	limits          Limits
+	total           usage
+	tenants         atomic.Pointer[tenantSet]
+	tenantsMu       sync.Mutex                     // serializes tenant creation
+	sink            func(shard int, record []byte) // receives change records; may be nil
+	notifyKeyChange func(key []byte)               // may be nil
+	recordPerShard  bool                           // never emit a record that spans shards
+	canEvict        func(shard int) bool           // nil allows eviction from every shard
+	cacheTracker    CacheTracker                   // may be nil
+	maxWriteBytes   int                            // see LimitWrites; 0 means no limit
+	encrypted       bool                           // see MarkEncrypted
 
 	grantsSuspendedUntil atomic.Int64 // see Salvage.SuspendGrants
 }
@@ -71,8 +72,10 @@ type shard struct {
 
 	randomState uint64 // see randomIndex
 
-	pendingBatch *[]byte // non-nil during recordAtomically
-	changed      bool    // the current command emitted a record
+	pendingBatch *[]byte  // non-nil during recordAtomically
+	pendingKeys  [][]byte // those that pendingBatch changes; see Store.OnKeyChange
+	isIncidental bool     // see recordIncidentally
+	changed      bool     // the current command emitted a record
 
 	_ [64]byte // prevents false sharing between adjacent shards
 }

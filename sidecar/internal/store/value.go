@@ -739,6 +739,6 @@ func (sh *shard) dropValues(revision uint64) {
 func (sh *shard) markFlushed(n int, revision uint64) {
 	sh.valueCount -= n
 	for k := range sh.removalRevisions {
-		sh.removalRevisions[k] = revision
+		sh.removalRevisions[k] = max(sh.removalRevisions[k], revision)
 	}
 }

@@ -1,6 +1,7 @@
 package apps
 
 import (
+	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -55,7 +56,9 @@ func TestSymfony_ConsoleEndsImportedSessions(t *testing.T) {
 	if output, err := cmd.CombinedOutput(); err != nil || string(output) != "1" {
 		t.Fatalf("end-sessions.php: %q, %v; want 1 ended session", output, err)
 	}
-	s.AwaitMetric("coatcheck_sessions", 1)
+	if sessions := harness.Field(t, s.MustCall("server.status"), "sessions"); fmt.Sprint(sessions) != "1" {
+		t.Errorf("%v sessions are left, want 1", sessions)
+	}
 	bob.expectBody("/count", "2")
 }
 

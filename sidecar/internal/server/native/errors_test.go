@@ -24,6 +24,8 @@ func (d *fakeDisk) Ready() error {
 	return nil
 }
 
+func (d *fakeDisk) CommitKey([]byte) error { return d.Ready() }
+
 func (d *fakeDisk) Commit() error {
 	d.writeFailed.Store(d.full.Load())
 	return d.Ready()

@@ -28,13 +28,19 @@ func startLink(b *testing.B, listen, target string) string {
 // BenchmarkAgentVersusRedis compares an agent of three servers with phpredis and a replicated Redis
 // on other hosts. Every link between hosts has the same delay.
 func BenchmarkAgentVersusRedis(b *testing.B) {
+	for _, fsyncDelay := range []time.Duration{0, 5 * ms} {
+		b.Run(fmt.Sprint("fsync+", fsyncDelay), func(b *testing.B) { compareAgentWithRedis(b, fsyncDelay) })
+	}
+}
+
+func compareAgentWithRedis(b *testing.B, fsyncDelay time.Duration) {
 	var redisAddress string
 	redis, _ := startReplicatedRedis(b, func(primary string) string {
 		redisAddress = startLink(b, "127.0.0.1:0", primary)
 		return redisAddress
 	})
 	linkAddress := func(n *node) string { return n.address + ":7948" }
-	agent := startCluster(b, config{agents: 1, peerAdvertise: linkAddress, beforeStart: func(n *node) {
+	agent := startCluster(b, config{agents: 1, fsyncDelay: fsyncDelay, peerAdvertise: linkAddress, beforeStart: func(n *node) {
 		startLink(b, linkAddress(n), n.peerAddress())
 	}}).agents[0]
 	targets := []benchTarget{

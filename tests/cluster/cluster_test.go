@@ -14,6 +14,7 @@ import (
 	"github.com/cespare/xxhash/v2"
 
 	"github.com/coatcheck/coatcheck/tests/internal/harness"
+	"github.com/coatcheck/coatcheck/tools/dev/check"
 )
 
 // cluster is a set of nodes under test.
@@ -30,6 +31,7 @@ type cluster struct {
 
 // config describes a cluster. The zero value is three servers on loopback.
 type config struct {
+	fsyncDelay time.Duration // added to every fsync
 	probation  time.Duration // overrides shortProbation
 	servers    int           // defaults to 3
 	spares     int           // number of additional servers that are neither started nor members
@@ -188,6 +190,11 @@ func (n *node) start() {
 	cl := n.cluster
 	cl.t.Helper()
 	n.Wrapper = append(priorityCommand(), n.netnsCommand()...)
+	if delay := cl.config.fsyncDelay; delay > 0 && n.role == roleServer {
+		// With -D, the daemon keeps the PID. With seccomp, other system calls are not slowed down.
+		n.Wrapper = append(n.Wrapper, check.RequireProgram(cl.t, "strace"), "-D", "-f", "--seccomp-bpf", "-o", "/dev/null",
+			"-e", "trace=fsync,fdatasync", "-e", fmt.Sprintf("inject=fsync,fdatasync:delay_enter=%dus", delay.Microseconds()))
+	}
 	n.Binary = cmp.Or(n.Binary, cl.config.program)
 	n.Settings = "socket_mode = '0666'\nresp = 'unix:DIR/resp'\n"
 	if n.role == roleServer {

@@ -223,13 +223,9 @@ func TestDiskFull_FailsOverAndRecovers(t *testing.T) {
 	check.Slow(t)
 	t.Parallel()
 	cl := startCluster(t, config{beforeStart: func(n *node) {
-		if n.index != 1 {
-			return
+		if n.index == 1 {
+			n.mountSmallDisk(24 << 20)
 		}
-		if err := syscall.Mount("tmpfs", n.dataDir(), "tmpfs", 0, "size=24m"); err != nil {
-			check.SkipUnlessCI(t, fmt.Sprint("cannot mount a tmpfs: ", err))
-		}
-		t.Cleanup(func() { syscall.Unmount(n.dataDir(), syscall.MNT_DETACH) })
 	}})
 	w := cl.startWorkload(withMaxStall(failoverTimeout, "all nodes", cl.newSessions(16, cl.nodes...))...)
 	ballast := filepath.Join(cl.nodes[1].dataDir(), "ballast")
@@ -254,10 +250,7 @@ func TestDiskFull_AllServersRecoverAfterExpiry(t *testing.T) {
 	const diskBytes = 8 << 20
 	cl := startCluster(t, config{beforeStart: func(n *node) {
 		n.Env = append(n.Env, "COATCHECK_MEMORY_LIMIT=0")
-		if err := syscall.Mount("tmpfs", n.dataDir(), "tmpfs", 0, fmt.Sprint("size=", diskBytes)); err != nil {
-			check.SkipUnlessCI(t, fmt.Sprint("cannot mount a tmpfs: ", err))
-		}
-		t.Cleanup(func() { syscall.Unmount(n.dataDir(), syscall.MNT_DETACH) })
+		n.mountSmallDisk(diskBytes)
 	}})
 	first := cl.nodes[0]
 	first.callWithRetry("session.import", "id", "stays", "data", []byte("kept"), "ttl_ms", 3_600_000)

@@ -172,6 +172,12 @@ func (n *node) throttle(bytesPerSecond int) (undo func()) {
 	return func() { bridge.run("tc qdisc del " + port) }
 }
 
+// limitBandwidth limits the node's link in both directions.
+func (n *node) limitBandwidth(bytesPerSecond int) {
+	n.throttle(bytesPerSecond)
+	n.run(fmt.Sprintf("tc qdisc add dev eth0 root tbf rate %dbps burst 256k latency 200ms", bytesPerSecond))
+}
+
 // heal removes all partitions.
 func (cl *cluster) heal() {
 	for _, n := range cl.nodes {

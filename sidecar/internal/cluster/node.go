@@ -35,6 +35,8 @@ func NewNode(peers *transport.Cluster, server *replica.Config, host Host, log *s
 		cfg := *server
 		cfg.Name = peers.Self().Name
 		cfg.Send = func(to uint64, packet []byte) { peers.Send(to, topicPacket, packet) }
+		cfg.SendData = func(to uint64, stream byte, packet [][]byte) { peers.SendData(to, topicPacket, stream, packet) }
+		cfg.IsCongested = peers.IsCongested
 		cfg.SendLeases = n.sendLeaseResponse
 		cfg.ConnectedServers = n.connectedServers
 		cfg.OnLeadership = n.signalLeadership

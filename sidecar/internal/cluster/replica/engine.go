@@ -62,6 +62,11 @@ type Config struct {
 
 	// Send delivers a packet on a best-effort basis. It must not block or retain the slice.
 	Send func(to uint64, packet []byte)
+	// SendData is like Send for a packet that must not delay those of Send, or of other streams. The
+	// packet is the concatenation of parts, which are never modified.
+	SendData func(to uint64, stream byte, parts [][]byte)
+	// IsCongested reports whether a packet of Send could overtake one of SendData, or should wait.
+	IsCongested func(to uint64) bool
 	// SendLeases is like Send for a node's read leases. The node may be this server.
 	SendLeases func(to uint64, response *readlease.Response)
 	// ConnectedServers returns the other servers that Send can reach, members or not.
@@ -137,7 +142,8 @@ type Engine struct {
 	awaitingFlush     []deferredMessage // depend on the flush in progress
 	flushing          bool
 	flushTicks        int    // duration of the flush in progress
-	walDirty          bool   // records were appended since the last flush started
+	flushBytes        int    // its size
+	unflushedBytes    int    // appended since the last flush started
 	scratch           []byte // reusable buffer for a WAL record
 
 	draining           bool                 // shedding leadership
@@ -295,8 +301,9 @@ func (e *Engine) flushWAL() {
 	}
 	e.awaitingFlush = e.awaitingNextFlush
 	e.awaitingNextFlush = nil
-	if e.walDirty {
-		e.walDirty = false
+	if e.unflushedBytes > 0 {
+		e.flushBytes = e.unflushedBytes
+		e.unflushedBytes = 0
 		e.flushTicks = 0
 		e.flushing = !e.cfg.Disk.Flush(func() { e.post(e.handleFlushDone) })
 	}
@@ -313,7 +320,7 @@ func (e *Engine) handleFlushDone() {
 
 // deliverFlushed delivers the messages released by a flush, unless their replica has been closed.
 func (e *Engine) deliverFlushed() {
-	e.sendsBlocked = e.sendsBlocked && e.walDirty // newer records need another flush
+	e.sendsBlocked = e.sendsBlocked && e.unflushedBytes > 0 // newer records need another flush
 	for _, d := range e.awaitingFlush {
 		if d.group.raft != nil && d.group.replicaID == d.replicaID {
 			d.group.run(func() { d.group.deliverMessage(d.message) })

@@ -116,6 +116,8 @@ func (g *group) startRaft() error {
 	node, err := raft.NewRawNode(&raft.Config{
 		ID: g.replicaID, ElectionTick: electionTicks, HeartbeatTick: 1, Storage: g.log, Applied: g.log.applied,
 		AsyncStorageWrites: true, MaxSizePerMsg: maxPacketBytes, MaxInflightMsgs: 256,
+		// With less, a follower would be sent nothing after a large entry, and fall behind the compaction.
+		MaxInflightBytes:         uint64(g.engine.cfg.MaxEntryBytes + maxPacketBytes),
 		MaxCommittedSizePerReady: 16 << 20, CheckQuorum: true, PreVote: true,
 		DisableProposalForwarding: true, StepDownOnRemoval: true, Logger: g.engine.newRaftLogger(g.index),
 	})
@@ -247,7 +249,7 @@ func (g *group) tick() {
 	// work is likely.
 	maintenanceDue := e.ticks%maintenanceTicks == g.index%maintenanceTicks ||
 		e.ticks-max(g.activatedTick, g.confChangedTick, e.changedTick) <= maintenanceTicks
-	if maintenanceDue && len(g.outgoing) == 0 { // snapshot receivers need the entries that follow
+	if maintenanceDue {
 		g.compactLog()
 	}
 	if g.role == raft.StateLeader {
@@ -274,6 +276,9 @@ func (g *group) tickLeader(maintenanceDue bool) {
 }
 
 func (g *group) compactLog() {
+	if len(g.outgoing) > 0 { // snapshot receivers need the entries that follow
+		return
+	}
 	// The log is not charged to the memory limit, so it must stay small in proportion to the data.
 	retainBytes := min(maxRetainedLogBytes, minRetainedLogBytes+g.engine.cfg.Store.Size()/(4*Groups))
 	if g.engine.cfg.failpoints.compactEagerly {

@@ -17,7 +17,10 @@ const maxLagTicks = 5
 func (e *Engine) isEligibleToLead() bool { return !e.draining && !e.probation.IsActive(e.cfg.Clock()) }
 
 // isDiskStalled reports whether the flush in progress is overdue, as on a full or hung disk.
-func (e *Engine) isDiskStalled() bool { return e.flushing && e.flushTicks >= maxLagTicks }
+func (e *Engine) isDiskStalled() bool {
+	const minBytesPerTick = 1 << 20
+	return e.flushing && e.flushTicks >= maxLagTicks+e.flushBytes/minBytesPerTick
+}
 
 // putOnProbation starts or extends the probation of a server, which may be this one.
 func (e *Engine) putOnProbation(server uint64, cause string) {

@@ -19,9 +19,9 @@ var (
 	errQuorumTimeout  = errors.New("timed out waiting for a quorum")
 )
 
-// maxAsyncBacklog is the number of uncommitted records at which asynchronously replicated writes
-// start to wait for a quorum.
-const maxAsyncBacklog = 20_000
+// maxAsyncBacklog is the size of a group's uncommitted records, in bytes, at which asynchronously
+// replicated writes start to wait for a quorum.
+const maxAsyncBacklog = 64 << 10
 
 // Outcome returns the outcome of a command for which Execute returned r and a future, after the
 // caller has waited for the given time. A future that is not done has timed out. The error wraps
@@ -167,7 +167,7 @@ func endCommands(groups []*group) {
 	}
 }
 
-// backlog returns the number of uncommitted records.
+// backlog returns the size of the uncommitted records in bytes.
 func (g *group) backlog() uint64 { return g.pending.lastSeq.Load() - g.waiters.committedSeq.Load() }
 
 // registerWaiters returns a future that waits until an applied command is committed, or nil if it

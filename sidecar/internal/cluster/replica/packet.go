@@ -5,6 +5,7 @@ import (
 	"sync"
 
 	pb "go.etcd.io/raft/v3/raftpb"
+	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/replica/replicapb"
@@ -95,6 +96,47 @@ func appendEnvelope(packet []byte, m *envelope) []byte {
 		raftBuffers.Put(message)
 	}
 	return packet
+}
+
+// dataSize returns the total size of the payloads of m's entries.
+func (m *envelope) dataSize() (size int) {
+	for _, e := range m.GetEntries() {
+		size += len(e.GetData())
+	}
+	return size
+}
+
+// The numbers of the fields that enclose an entry's payload, from the outermost.
+const (
+	fieldPartRaft        protowire.Number = 3
+	fieldEnvelopeMessage protowire.Number = 4
+	fieldMessageEntries  protowire.Number = 7
+	fieldEntryData       protowire.Number = 4
+)
+
+// appendEnvelopeParts encodes a MsgApp like appendEnvelope, but as slices that share the payloads of
+// its entries with the log. It removes the entries from m.
+func appendEnvelopeParts(parts [][]byte, m *envelope) [][]byte {
+	entries := m.Entries
+	m.Entries = nil
+	message := [][]byte{appendProto(nil, m.Message)}
+	for _, e := range entries {
+		metadata := appendProto(nil, &pb.Entry{Term: e.Term, Index: e.Index, Type: e.Type})
+		entry := appendField([][]byte{metadata}, fieldEntryData, e.GetData())
+		message = appendField(message, fieldMessageEntries, entry...)
+	}
+	group, _ := (&replicapb.Envelope{Group: int64(m.group)}).MarshalVT() // no field can be invalid
+	return appendField(parts, fieldPartRaft, appendField([][]byte{group}, fieldEnvelopeMessage, message...)...)
+}
+
+// appendField appends a length-delimited field, whose value is the concatenation of some slices.
+func appendField(parts [][]byte, number protowire.Number, value ...[]byte) [][]byte {
+	size := 0
+	for _, part := range value {
+		size += len(part)
+	}
+	prefix := protowire.AppendVarint(protowire.AppendTag(nil, number, protowire.BytesType), uint64(size))
+	return append(append(parts, prefix), value...)
 }
 
 // decodeEnvelope decodes and validates an envelope. The result does not alias the packet.

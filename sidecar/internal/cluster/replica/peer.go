@@ -6,6 +6,8 @@ import (
 	"slices"
 	"time"
 
+	pb "go.etcd.io/raft/v3/raftpb"
+
 	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/membership"
 	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/replica/replicapb"
 )
@@ -21,6 +23,23 @@ const StatusDelay time.Duration = (aliveTicks + 1) * Tick
 // maxIdleOutboxBytes is the capacity above which a send buffer is not reused.
 const maxIdleOutboxBytes = 256 << 10
 
+// maxSharedDataBytes is how much of its entries a server may be sent in one packet with heartbeats.
+const maxSharedDataBytes = 16 << 10
+
+// dataMessage is an append or a snapshot chunk. The appends of a group have a stream of their own,
+// so that they stay in order without delaying other groups. So do its snapshot chunks.
+type dataMessage struct {
+	append envelope
+	chunk  *item // if set, append is not
+}
+
+func (m *dataMessage) size() int {
+	if m.chunk != nil {
+		return snapshotChunkBytes
+	}
+	return m.append.dataSize()
+}
+
 // peer is this server's view of another server.
 type peer struct {
 	id            uint64
@@ -29,8 +48,9 @@ type peer struct {
 	lastContact   int64                // ms; 0 if there was none
 	probation     membership.Probation // according to this server
 
-	outbox []byte // encoded parts of the next packet
-	due    bool   // send a packet, even an empty one
+	outbox []byte        // encoded parts of the next packet
+	data   []dataMessage // to be sent with or after it
+	due    bool          // send a packet, even an empty one
 }
 
 // peer returns the state of a server, creating it if necessary.
@@ -108,10 +128,20 @@ func (e *Engine) enqueue(to uint64, m *item) {
 	p.outbox = appendItem(p.outbox, m)
 }
 
-// enqueueRaft adds a Raft message to the next packet for a server. It does not retain m.
+// enqueueRaft adds a Raft message to the next packet for a server. It takes ownership of m.Message.
 func (e *Engine) enqueueRaft(to uint64, m *envelope) {
 	p := e.preparePacket(to)
+	if m.GetType() == pb.MsgApp {
+		p.data = append(p.data, dataMessage{append: *m})
+		return
+	}
 	p.outbox = appendEnvelope(p.outbox, m)
+}
+
+// enqueueChunk adds a snapshot chunk to the next packets for a server. It takes ownership of m.
+func (e *Engine) enqueueChunk(to uint64, m *item) {
+	p := e.preparePacket(to)
+	p.data = append(p.data, dataMessage{chunk: m})
 }
 
 // preparePacket makes a packet due for a server, first sending the current one if it is full.
@@ -135,12 +165,40 @@ func (e *Engine) sendDuePackets() {
 func (e *Engine) sendPacket(p *peer) {
 	e.packet = append(e.packet[:0], e.encodedHeader...)
 	e.packet = append(e.packet, p.outbox...)
-	e.cfg.Send(p.id, e.packet)
+	if e.fitsInSharedPacket(p) {
+		for i := range p.data {
+			e.packet = appendEnvelope(e.packet, &p.data[i].append)
+		}
+		e.cfg.Send(p.id, e.packet)
+	} else {
+		e.cfg.Send(p.id, e.packet)
+		e.sendData(p)
+	}
+	clear(p.data)
+	p.data = p.data[:0]
 	p.due = false
 	p.outbox = p.outbox[:0]
 	if cap(p.outbox) > maxIdleOutboxBytes {
 		p.outbox = nil
 		e.packet = nil
+	}
+}
+
+func (e *Engine) fitsInSharedPacket(p *peer) bool {
+	size := 0
+	for i := range p.data {
+		size += p.data[i].size()
+	}
+	return len(p.data) == 0 || size <= maxSharedDataBytes && !e.cfg.IsCongested(p.id)
+}
+
+func (e *Engine) sendData(p *peer) {
+	for i := range p.data {
+		if m := &p.data[i]; m.chunk != nil {
+			e.cfg.SendData(p.id, byte(Groups+m.chunk.Group), [][]byte{e.encodedHeader, appendItem(nil, m.chunk)})
+		} else {
+			e.cfg.SendData(p.id, byte(m.append.group), appendEnvelopeParts([][]byte{e.encodedHeader}, &m.append))
+		}
 	}
 }
 

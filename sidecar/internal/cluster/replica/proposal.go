@@ -14,8 +14,8 @@ const targetEntryBytes = 64 << 10
 // maxSpareBytes is the capacity above which the buffer of a batch is not reused.
 const maxSpareBytes = 64 << 10
 
-// proposalBuffer holds the store records that a leader has applied but not yet proposed. Records
-// are assigned consecutive sequence numbers.
+// proposalBuffer holds the store records that a leader has applied but not yet proposed. The
+// sequence number of a record exceeds that of its predecessor by its size.
 type proposalBuffer struct {
 	// atomicMu is held during an atomic command, so that drain cannot split its records.
 	atomicMu sync.Mutex
@@ -66,7 +66,7 @@ func (p *proposalBuffer) nextRecord(size int) *recordBatch {
 		n++
 	}
 	batch := &p.batches[n-1]
-	batch.lastSeq = p.lastSeq.Add(1)
+	batch.lastSeq = p.lastSeq.Add(uint64(size))
 	return batch
 }
 

@@ -19,6 +19,9 @@ func (g *group) advance() {
 	g.proposePending()
 	g.handleReady()
 	g.probing = false
+	if g.log.bytes > maxRetainedLogBytes && !g.raft.HasReady() { // too much to keep until the next maintenance
+		g.compactLog()
+	}
 	if l := g.leadership.Load(); l != nil && g.transfer.target != 0 {
 		g.advanceTransfer(l)
 	} else if g.isDivergedLeader() {
@@ -165,6 +168,9 @@ func (g *group) appendEntries(entries []*pb.Entry) {
 		}
 		g.engine.scratch = appendWALEntry(g.engine.scratch[:0], g.index, e)
 		g.engine.appendToWAL(g.engine.scratch)
+		if cap(g.engine.scratch) > maxIdleOutboxBytes {
+			g.engine.scratch = nil
+		}
 		if g.role != raft.StateLeader || e.GetTerm() != g.term {
 			continue
 		}

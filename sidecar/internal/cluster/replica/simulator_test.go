@@ -231,6 +231,8 @@ func (node *simNode) startEngine() {
 		VerifyInterval: sim.verifyInterval, Store: node.store, Probation: sim.probation, Disk: node.disk,
 		Clock: node.clock, Random: rand.NewChaCha8(seed), failpoints: sim.failpoints,
 		Send: node.send, SendLeases: node.sendLeaseResponse, ConnectedServers: node.connectedServers,
+		SendData:    func(to uint64, _ byte, parts [][]byte) { node.send(to, slices.Concat(parts...)) },
+		IsCongested: func(uint64) bool { return false },
 		OnLeadership: func() {
 			sim.invariants.checkReadLeases(node)
 			node.after(0, node.broadcastView)

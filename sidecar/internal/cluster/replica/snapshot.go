@@ -41,7 +41,8 @@ type outgoingSnapshot struct {
 	base        logBase // applied position when the transfer started
 	nextShard   uint64  // data holds the preceding shard
 	data        []byte
-	lastRequest int64 // ms
+	lastRequest int64           // ms
+	answered    snapshotRequest // the latest, without Applied
 }
 
 // tickIncomingSnapshot starts, retries or aborts a snapshot transfer as needed.
@@ -111,7 +112,7 @@ func (g *group) handleSnapshotRequest(to uint64, req *snapshotRequest) {
 	case shard != out.nextShard: // reuse the encoded shard, so that retries get identical bytes
 	case shard < shardsPerGroup:
 		out.nextShard = shard + 1
-		out.data = g.engine.cfg.Store.AppendSnapshot(out.data[:0], g.storeShard(int(shard)))
+		out.data = g.engine.cfg.Store.AppendSnapshot(nil, g.storeShard(int(shard)))
 	default:
 		out.nextShard = shard + 1
 		metadata := newSnapshotMetadata(out.base, status)
@@ -120,9 +121,12 @@ func (g *group) handleSnapshotRequest(to uint64, req *snapshotRequest) {
 		out.data = appendMessage(nil, &metadata)
 	}
 	out.lastRequest = g.engine.cfg.Clock()
+	chunk := snapshotRequest{TransferID: id, Shard: shard, Offset: offset}
+	mayBeQueued := chunk == out.answered && g.engine.cfg.IsCongested(to)
+	out.answered = chunk
 	g.outgoing[to] = out
-	if size := uint64(len(out.data)); shard+1 == out.nextShard && offset < size {
-		g.engine.enqueue(to, &item{Group: g.index, SnapshotChunk: &snapshotChunk{
+	if size := uint64(len(out.data)); shard+1 == out.nextShard && offset < size && !mayBeQueued {
+		g.engine.enqueueChunk(to, &item{Group: g.index, SnapshotChunk: &snapshotChunk{
 			TransferID: id, Shard: shard, Offset: offset, ShardSize: size,
 			Data: out.data[offset:min(offset+snapshotChunkBytes, size)],
 		}})

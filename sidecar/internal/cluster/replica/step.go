@@ -42,6 +42,9 @@ func (g *group) sendMessage(m envelope) {
 		if len(m.GetEntries()) == 0 && !g.probing && g.progress(m.GetTo()).State == tracker.StateReplicate {
 			return // the next heartbeat carries the commit index
 		}
+		if m.dataSize() > maxSharedDataBytes && g.progress(m.GetTo()).State == tracker.StateProbe {
+			m.Entries = nil // Raft repeats a probe after every heartbeat
+		}
 	case pb.MsgAppResp:
 		if g.isDiverged() && !m.GetReject() &&
 			(g.notice.Term == g.term || now-g.roleChangedAt < activationTimeoutMillis) {

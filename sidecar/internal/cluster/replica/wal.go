@@ -226,7 +226,7 @@ func appendWALEntry(b []byte, group int, e *pb.Entry) []byte {
 
 func (e *Engine) appendToWAL(record []byte) {
 	e.cfg.Disk.Append(record)
-	e.walDirty = true
+	e.unflushedBytes += len(record)
 }
 
 // captureReplica returns the replica's persistent state, without the applied entries.

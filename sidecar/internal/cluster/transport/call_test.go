@@ -92,19 +92,21 @@ func TestDrain_CompletesInFlightAndRejectsNewRequests(t *testing.T) {
 func TestCall_NotSentWhenQueueFullOrClosed(t *testing.T) {
 	_, client, _ := newPipe(t) // the server never reads
 	client.limit = minFrame
-	canceled, cancel := context.WithCancel(t.Context())
-	cancel()
 	full := make([]byte, client.limit)
-	for n := 0; ; n++ {
-		_, err := client.roundTrip(canceled, full)
-		if errors.Is(err, ErrNotSent) && errors.Is(err, errQueueFull) {
-			break
-		}
-		if !errors.Is(err, ErrNoResponse) || n > 10 {
-			t.Fatalf("request %d: %v", n, err)
-		}
+	const calls = 10
+	failed := make(chan error, calls)
+	var running sync.WaitGroup
+	for range calls {
+		running.Go(func() {
+			_, err := client.roundTrip(t.Context(), full)
+			failed <- err
+		})
+	}
+	if err := <-failed; !errors.Is(err, ErrNotSent) || !errors.Is(err, errQueueFull) {
+		t.Errorf("request to a full queue: got %v, want ErrNotSent", err)
 	}
 	client.cancel(errors.New("closed by test"))
+	running.Wait()
 	if _, err := client.roundTrip(t.Context(), nil); !errors.Is(err, ErrNotSent) {
 		t.Errorf("request after close: got %v, want ErrNotSent", err)
 	}

@@ -46,8 +46,8 @@ type Handler interface {
 	// do so after returning. ctx is canceled when the connection closes.
 	Serve(ctx context.Context, from uint64, request []byte, reply func(response []byte, err error))
 
-	// Receive handles a one-way message and takes ownership of body. Messages on the same
-	// connection are delivered in order.
+	// Receive handles a one-way message and takes ownership of body. Messages of the same
+	// stream are delivered in order, as are those of Send.
 	Receive(from uint64, topic byte, body []byte)
 }
 
@@ -243,8 +243,7 @@ func (c *Cluster) connsFor(id uint64) map[uint64]*conn {
 	return c.agents
 }
 
-// Call sends a request to a peer and waits for the response. The caller must not modify body until
-// Call returns.
+// Call sends a request to a peer and waits for the response. It takes ownership of body.
 //
 // It returns ErrNotSent if the request was not executed, and does so immediately if there is no
 // connection. It returns ErrNoResponse if the request may have been executed; the error also wraps
@@ -258,14 +257,30 @@ func (c *Cluster) Call(ctx context.Context, id uint64, body []byte) ([]byte, err
 }
 
 // maxMessageBacklog is the send queue size, in bytes, above which one-way messages are dropped.
-const maxMessageBacklog = 16 << 20
+const maxMessageBacklog = 32 << 20
 
-// Send sends a copy of body as a best-effort, one-way message. It never blocks: the message is
-// dropped if there is no connection or the send queue is full.
+// Send sends a copy of body as a best-effort, one-way message, ahead of any queued data. It is for
+// small messages. It never blocks: the message is dropped if there is no connection or the send
+// queue is full.
 func (c *Cluster) Send(id uint64, topic byte, body []byte) {
 	if co := c.connTo(id); co != nil {
 		_ = co.send(frame{kindMessage, uint64(topic), body}, maxMessageBacklog)
 	}
+}
+
+// SendData is like Send, but subject to flow control. The message is the concatenation of parts,
+// which must never be modified. It keeps its order only within its stream, which must be below
+// MessageStreams.
+func (c *Cluster) SendData(id uint64, topic, stream byte, parts [][]byte) {
+	if co := c.connTo(id); co != nil {
+		_ = co.sendInStream(stream, kindMessage, uint64(topic), maxMessageBacklog, parts...)
+	}
+}
+
+// IsCongested reports whether data for a node has to wait. If not, Send overtakes no message.
+func (c *Cluster) IsCongested(id uint64) bool {
+	co := c.connTo(id)
+	return co != nil && co.isCongested()
 }
 
 // Reload reloads the secrets and certificates and disconnects peers that are no longer trusted,

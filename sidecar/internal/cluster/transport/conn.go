@@ -30,8 +30,12 @@ const (
 	// peerTimeout is how long a peer may go without sending or reading before it is disconnected.
 	peerTimeout = 5 * time.Second
 
-	// requestTimeout bounds the wait for a response. It is checked once per ping interval.
+	// requestTimeout bounds the wait for a response. It is checked once per ping interval, and
+	// restarts while streams make progress.
 	requestTimeout = 2 * time.Second
+
+	// largeRequestTimeout replaces it for a request of many chunks, which is as slow to replicate.
+	largeRequestTimeout = peerTimeout
 )
 
 // conn is a multiplexed connection on which both nodes can send requests. It supports one reader
@@ -52,6 +56,12 @@ type conn struct {
 
 	inFlight atomic.Int32 // incoming requests being served
 
+	// Used only by the read loop.
+	partial  reassembler
+	received int // body bytes that have not been acknowledged
+
+	streaming atomic.Bool // a stream has made progress; cleared by the keepalive loop
+
 	calls struct {
 		sync.Mutex
 		lastID  uint64                 // most recently assigned request ID
@@ -59,9 +69,10 @@ type conn struct {
 	}
 
 	mu      sync.Mutex
-	frames  []byte // encoded frames awaiting a write; guarded by mu
-	spare   []byte // swapped with frames during a write; guarded by mu
-	writing bool   // some goroutine is responsible for flushing frames; guarded by mu
+	queue   sendQueue // guarded by mu
+	frames  []byte    // encoded frames awaiting a write; guarded by mu
+	spare   []byte    // swapped with frames during a write; guarded by mu
+	writing bool      // some goroutine is responsible for flushing frames; guarded by mu
 
 	corked bool // that goroutine is the read loop (see cork); guarded by mu
 }
@@ -69,6 +80,7 @@ type conn struct {
 // pendingCall is an outgoing request that is awaiting its response.
 type pendingCall struct {
 	result   chan callResult // buffered, so delivery never blocks
+	timeout  time.Duration
 	deadline time.Time
 }
 
@@ -82,7 +94,7 @@ type callResult struct {
 //
 // The returned conn is non-nil even on error, and closes when ctx is done.
 func (c *Cluster) handshakeTLS(ctx context.Context, nc net.Conn, side func(net.Conn, *tls.Config) *tls.Conn) (co *conn, node string, err error) {
-	co = &conn{out: newAsyncConn(nc), limit: c.cfg.MaxFrame, credentials: c.credentials.Load()}
+	co = &conn{out: newAsyncConn(nc), limit: c.cfg.MaxFrame, partial: make(reassembler), credentials: c.credentials.Load()}
 	co.tls = side(co.out, co.credentials.tlsConfig())
 	co.in = bufio.NewReaderSize(co.tls, smallBufferSize)
 	co.calls.pending = make(map[uint64]pendingCall)
@@ -112,8 +124,8 @@ func (co *conn) maxBacklog() int { return 4 * co.limit }
 // errQueueFull is returned when a frame is dropped because the send queue exceeds its limit.
 var errQueueFull = errors.New("send queue is full")
 
-// send queues a frame and flushes the queue unless another goroutine is doing so. It never blocks
-// on the peer. It returns errQueueFull if more than maxBacklog bytes are already queued.
+// send writes a frame ahead of all streams, unless another goroutine is writing and takes it along.
+// It never blocks on the peer. It returns errQueueFull if more than maxBacklog bytes are unwritten.
 func (co *conn) send(f frame, maxBacklog int) error {
 	co.mu.Lock()
 	defer co.mu.Unlock()
@@ -124,7 +136,32 @@ func (co *conn) send(f frame, maxBacklog int) error {
 		return errQueueFull
 	}
 	co.frames = appendFrame(co.frames, f)
-	if f.kind != kindMessage && f.kind != kindPing && f.kind != kindServers && !co.writing {
+	co.queue.unacked += len(f.body)
+	co.flush()
+	return nil
+}
+
+// sendInStream is like send, but subject to flow control. The frame's body is the concatenation of
+// parts, which it retains.
+func (co *conn) sendInStream(id byte, k kind, requestID uint64, maxBacklog int, parts ...[]byte) error {
+	co.mu.Lock()
+	defer co.mu.Unlock()
+	switch size := totalSize(parts); {
+	case co.ctx.Err() != nil:
+		return context.Cause(co.ctx)
+	case co.queue.mayBypass(id, size):
+		co.frames = appendFrameHeader(co.frames, k, requestID, size)
+		for _, part := range parts {
+			co.frames = append(co.frames, part...)
+		}
+		co.queue.unacked += size
+	case co.queue.queuedBytes > maxBacklog:
+		return errQueueFull
+	default:
+		co.queue.add(id, k, requestID, parts)
+		co.frames = co.queue.appendChunks(co.frames)
+	}
+	if k != kindMessage && !co.writing {
 		// Yield so that other runnable goroutines can add their frames to the same write.
 		co.mu.Unlock()
 		runtime.Gosched()
@@ -132,6 +169,46 @@ func (co *conn) send(f frame, maxBacklog int) error {
 	}
 	co.flush()
 	return nil
+}
+
+// handleAck opens the window by the given number of bytes.
+func (co *conn) handleAck(size int) {
+	co.mu.Lock()
+	defer co.mu.Unlock()
+	if len(co.queue.streams) > 0 {
+		co.streaming.Store(true)
+	}
+	co.queue.unacked -= size
+	co.frames = co.queue.appendChunks(co.frames)
+	co.flush()
+}
+
+// acknowledge records that the read loop has received size bytes.
+func (co *conn) acknowledge(size int) error {
+	co.received += size
+	if co.received < ackInterval {
+		return nil
+	}
+	ack := frame{kind: kindAck, requestID: uint64(co.received)}
+	co.received = 0
+	return co.send(ack, co.maxBacklog())
+}
+
+// isCongested reports whether data has to wait for the window.
+func (co *conn) isCongested() bool {
+	co.mu.Lock()
+	defer co.mu.Unlock()
+	return co.queue.unacked >= windowSize // always true while a stream has frames
+}
+
+// withdrawRequest stops sending a request whose caller has given up.
+func (co *conn) withdrawRequest(id byte, requestID uint64) {
+	co.mu.Lock()
+	defer co.mu.Unlock()
+	if f, ok := co.queue.removeRequest(id, requestID); ok && f.started {
+		co.frames = appendFrameHeader(co.frames, kindChunk, uint64(id), 0)
+		co.flush()
+	}
 }
 
 // flush writes the queued frames unless another goroutine is responsible for them. The caller must
@@ -148,7 +225,7 @@ func (co *conn) flush() {
 		_, err := co.tls.Write(b)
 		co.mu.Lock()
 		co.spare = nil
-		if cap(b) <= 4*co.in.Size() {
+		if cap(b) <= 4*co.in.Size() || len(co.queue.streams) > 0 {
 			co.spare = b
 		}
 		if err != nil {
@@ -183,25 +260,34 @@ func (co *conn) roundTrip(ctx context.Context, body []byte) ([]byte, error) {
 	if limit := min(co.limit, co.peer.MaxFrame); len(body) > limit {
 		return nil, fmt.Errorf("%w: %w: request is %d bytes, limit is %d", ErrNotSent, ErrTooLarge, len(body), limit)
 	}
-	call := pendingCall{make(chan callResult, 1), time.Now().Add(requestTimeout)}
+	call := pendingCall{result: make(chan callResult, 1), timeout: requestTimeout}
+	if len(body) > windowSize {
+		call.timeout = largeRequestTimeout
+	}
+	call.deadline = time.Now().Add(call.timeout)
 	co.calls.Lock()
 	co.calls.lastID++
 	requestID := co.calls.lastID
 	co.calls.pending[requestID] = call
 	co.calls.Unlock()
-	if err := co.send(frame{kindRequest, requestID, body}, co.maxBacklog()); err != nil {
+	id := callStream(len(body))
+	if err := co.sendInStream(id, kindRequest, requestID, co.maxBacklog(), body); err != nil {
 		co.removeCall(requestID)
 		return nil, fmt.Errorf("%w: %w", ErrNotSent, err)
 	}
 	var cause error
 	select {
 	case r := <-call.result:
+		if r.err != nil {
+			co.withdrawRequest(id, requestID)
+		}
 		return r.body, r.err
 	case <-ctx.Done():
 		cause = context.Cause(ctx)
 	case <-co.ctx.Done():
 		cause = fmt.Errorf("lost connection to node %s: %w", co.peer.Node, context.Cause(co.ctx))
 	}
+	co.withdrawRequest(id, requestID)
 	if _, pending := co.removeCall(requestID); !pending {
 		// The response arrived first, as when a peer responds and then shuts down.
 		r := <-call.result
@@ -237,10 +323,14 @@ func (co *conn) deliverResponse(f frame) {
 // per call.
 func (co *conn) expireCalls() {
 	now := time.Now()
+	isStreaming := co.streaming.Swap(false)
 	co.calls.Lock()
 	defer co.calls.Unlock()
 	for requestID, call := range co.calls.pending {
-		if now.After(call.deadline) {
+		if isStreaming { // a retry would only add to the congestion
+			call.deadline = now.Add(call.timeout)
+			co.calls.pending[requestID] = call
+		} else if now.After(call.deadline) {
 			delete(co.calls.pending, requestID)
 			call.result <- callResult{err: fmt.Errorf("%w: request to node %s timed out", ErrNoResponse, co.peer.Node)}
 		}
@@ -260,6 +350,9 @@ func (co *conn) serve(c *Cluster) error {
 		f, err := readFrame(co.in, co.limit)
 		if err == nil {
 			co.cork()
+			err = co.acknowledge(len(f.body))
+		}
+		if err == nil {
 			err = co.handleFrame(c, f, &running)
 		}
 		if err != nil {
@@ -313,6 +406,15 @@ func (co *conn) handleFrame(c *Cluster, f frame, running *sync.WaitGroup) error 
 		co.deliverResponse(f)
 	case kindServers:
 		return c.receiveReport(co, f.body)
+	case kindChunk:
+		co.streaming.Store(true)
+		assembled, complete, err := co.partial.add(byte(f.requestID), f.body, co.limit)
+		if !complete {
+			return err
+		}
+		return co.handleFrame(c, assembled, running)
+	case kindAck:
+		co.handleAck(int(f.requestID))
 	case kindPing:
 	default:
 		return fmt.Errorf("%w: unexpected kind %d after the handshake", errInvalidFrame, f.kind)
@@ -334,7 +436,7 @@ func (co *conn) responseFrame(requestID uint64, body []byte, err error) frame {
 
 // reply sends a frame that must not be dropped. If the send queue is full it closes the connection.
 func (co *conn) reply(f frame) {
-	if err := co.send(f, co.maxBacklog()); err != nil {
+	if err := co.sendInStream(callStream(len(f.body)), f.kind, f.requestID, co.maxBacklog(), f.body); err != nil {
 		co.cancel(err)
 	}
 }

@@ -37,8 +37,9 @@
 //   - A node with a different secret, cluster ID, CA or protocol version cannot join or exchange
 //     requests. Replayed, modified, reflected and redirected frames are rejected.
 //   - Call returns ErrNotSent only if the request was not and never will be executed.
-//   - Messages on one connection are delivered sequentially and in order. They may be lost when the
-//     connection fails.
+//   - Messages of one stream, and those of Send, are delivered in order. They may be lost when the
+//     connection fails or its queue is full.
+//   - A message of Send waits for at most 512 KiB of data, including what is in the network.
 //   - Send queues, frame sizes and concurrent requests are bounded. A forged length field cannot
 //     force a large allocation.
 //   - A host without the secret never reaches TLS or memberlist's streams, and gets bounded memory.

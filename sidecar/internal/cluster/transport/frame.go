@@ -21,6 +21,8 @@ const (
 	kindPing            // keepalive
 	kindMessage         // one-way message; the request ID field holds the topic
 	kindServers         // from a server to an agent: the servers that it is connected to, as JSON
+	kindChunk           // part of a frame; the request ID field holds the stream
+	kindAck             // the request ID field holds the body bytes received since the previous one
 	kindEnd             // first invalid value
 )
 
@@ -44,32 +46,44 @@ var errInvalidFrame = errors.New("invalid peer frame")
 
 // readFrame reads one frame with a body of at most limit bytes.
 func readFrame(r io.Reader, limit int) (frame, error) {
+	f, size, err := readFrameHeader(r, limit)
+	if err == nil {
+		f.body, err = readBody(r, size)
+	}
+	return f, err
+}
+
+// readFrameHeader returns a frame without its body, and the size of the body.
+func readFrameHeader(r io.Reader, limit int) (frame, int, error) {
 	var header [lengthSize + headerSize]byte
 	if _, err := io.ReadFull(r, header[:]); err != nil {
-		return frame{}, err
+		return frame{}, 0, err
 	}
 	size := int64(binary.BigEndian.Uint32(header[:])) - headerSize
 	f := frame{kind: kind(header[lengthSize]), requestID: binary.BigEndian.Uint64(header[lengthSize+1:])}
 	switch {
 	case size < 0 || f.kind == 0 || f.kind >= kindEnd:
-		return frame{}, errInvalidFrame
+		return frame{}, 0, errInvalidFrame
 	case size > int64(limit):
-		return frame{}, fmt.Errorf("%w: body is %d bytes, limit is %d", errInvalidFrame, size, limit)
+		return frame{}, 0, fmt.Errorf("%w: body is %d bytes, limit is %d", errInvalidFrame, size, limit)
 	}
-	var err error
-	f.body, err = readBody(r, int(size))
-	return f, err
+	return f, int(size), nil
 }
 
-// readBody reads exactly size bytes. The buffer grows as data arrives, so a forged length cannot
-// force a large allocation.
+// growBody returns a copy of an incomplete body with more capacity. A buffer grows only as data
+// arrives, so a forged length cannot force a large allocation.
+func growBody(body []byte, size int) []byte {
+	const growthFactor = 16
+	capacity := min(int64(size), max(initialBodyBuffer, growthFactor*int64(cap(body))))
+	return append(make([]byte, 0, capacity), body...)
+}
+
+// readBody reads exactly size bytes.
 func readBody(r io.Reader, size int) ([]byte, error) {
 	body := make([]byte, 0, min(size, initialBodyBuffer))
 	for len(body) < size {
 		if len(body) == cap(body) {
-			grown := make([]byte, len(body), min(size, 4*cap(body)))
-			copy(grown, body)
-			body = grown
+			body = growBody(body, size)
 		}
 		n, err := io.ReadFull(r, body[len(body):cap(body)])
 		body = body[:len(body)+n]
@@ -85,7 +99,10 @@ func readBody(r io.Reader, size int) ([]byte, error) {
 
 // appendFrame appends the wire encoding of f to b.
 func appendFrame(b []byte, f frame) []byte {
-	b = binary.BigEndian.AppendUint32(b, uint32(headerSize+len(f.body)))
-	b = binary.BigEndian.AppendUint64(append(b, byte(f.kind)), f.requestID)
-	return append(b, f.body...)
+	return append(appendFrameHeader(b, f.kind, f.requestID, len(f.body)), f.body...)
+}
+
+func appendFrameHeader(b []byte, k kind, requestID uint64, bodySize int) []byte {
+	b = binary.BigEndian.AppendUint32(b, uint32(headerSize+bodySize))
+	return binary.BigEndian.AppendUint64(append(b, byte(k)), requestID)
 }

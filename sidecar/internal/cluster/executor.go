@@ -56,6 +56,7 @@ type Executor struct {
 	runtime    Runtime
 	serverName func(id uint64) string
 	metrics    *metrics
+	budgets    writeBudgets
 	wakeups    wakeRegistry
 	requestIDs requestIDPool
 	attempts   attemptTracker

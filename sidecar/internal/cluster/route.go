@@ -107,6 +107,11 @@ func (ex *Executor) dispatchCommand(
 	case leader == ex.self:
 		return ex.executeLocally(ctx, leader, c)
 	}
+	release, err := ex.awaitBudget(ctx, leader, c)
+	if err != nil {
+		return command.Result{}, err
+	}
+	defer release()
 	r, err := ex.forwardCommand(ctx, leader, c, deadline)
 	switch {
 	case err == nil:
@@ -123,6 +128,11 @@ func (ex *Executor) dispatchCommand(
 
 // executeLocally executes c on this server, waits for the commit and wakes the affected waiters.
 func (ex *Executor) executeLocally(ctx context.Context, requester uint64, c command.Command) (command.Result, error) {
+	release, err := ex.awaitBudget(ctx, ex.self, c)
+	if err != nil {
+		return command.Result{}, err
+	}
+	defer release()
 	r, future, err := ex.engine.Execute(c)
 	if future != nil {
 		err = ex.awaitCommit(ctx, c, r, future)
@@ -216,7 +226,7 @@ func (ex *Executor) serveCommand(ctx context.Context, from uint64, body []byte, 
 	}
 	maxBytes := c.Head().MaxResponseBytes
 	c.Head().MaxResponseBytes = min(maxBytes, tenant.UnreservedBytes)
-	if !c.Op().SingleKey() {
+	if !c.Op().SingleKey() || isBulkWrite(c) {
 		ex.runtime.Go(func() { ex.serveWithReservation(ctx, from, c, maxBytes, reply) })
 		return
 	}

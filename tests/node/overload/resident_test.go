@@ -63,17 +63,17 @@ func fillCache(t *testing.T, d *harness.Daemon, limit int, sizes ...int) {
 	}
 }
 
-// rewriteSessions reads and writes ten sessions repeatedly, from the given number of clients at once.
-func rewriteSessions(t *testing.T, d *harness.Daemon, clients, size int) {
+// rewriteSessions reads and writes ten sessions repeatedly, from ten clients at once.
+func rewriteSessions(t *testing.T, d *harness.Daemon, size int) {
 	t.Helper()
 	const sessions, requests = 10, 100
 	data := randomBytes(size)
 	var wg sync.WaitGroup
-	for n := range clients {
+	for n := range sessions {
 		c := d.Dial("s")
 		wg.Go(func() {
-			for i := n; i < requests; i += clients {
-				id := fmt.Sprint("large", i%sessions)
+			for i := n; i < requests; i += sessions {
+				id := fmt.Sprint("large", n)
 				opened, err := c.Call(t.Context(), "session.open", harness.Params("id", id, "token", "t"))
 				if err == nil {
 					_, err = c.Call(t.Context(), "session.commit", harness.Params("id", id, "token", "t", "release", true,
@@ -109,8 +109,8 @@ func stallClients(t *testing.T, d *harness.Daemon) {
 }
 
 // checkSizingRule fills the store through node, and compares the peak RSS of all daemons with the
-// rule. Only memory.limit differs from the defaults. clients must be a divisor of ten.
-func checkSizingRule(t *testing.T, limit, clients int, node *harness.Daemon, daemons ...*harness.Daemon) {
+// rule. Only memory.limit differs from the defaults.
+func checkSizingRule(t *testing.T, limit int, node *harness.Daemon, daemons ...*harness.Daemon) {
 	requireWithinBudget := func(phase string) {
 		t.Helper()
 		for i, d := range daemons {
@@ -123,7 +123,7 @@ func checkSizingRule(t *testing.T, limit, clients int, node *harness.Daemon, dae
 	}
 	fillCache(t, node, limit, 40_000, 3_000)
 	requireWithinBudget("full cache")
-	rewriteSessions(t, node, clients, limit/32)
+	rewriteSessions(t, node, limit/32)
 	requireWithinBudget("large sessions")
 	stallClients(t, node)
 	requireWithinBudget("stalled clients")
@@ -149,7 +149,7 @@ func TestMemory_FollowsTheSizingRule(t *testing.T) {
 	forEachLimit(t, func(t *testing.T, limit int, settings string) {
 		d := harness.StartDaemon(t, settings+"data = 'DIR/data'\n")
 		fillCache(t, d, limit, 900)
-		checkSizingRule(t, limit, 10, d, d)
+		checkSizingRule(t, limit, d, d)
 	})
 }
 
@@ -158,7 +158,6 @@ func TestMemory_FollowsTheSizingRuleInACluster(t *testing.T) {
 	forEachLimit(t, func(t *testing.T, limit int, settings string) {
 		cluster := harness.StartCluster(t, settings)
 		agent := cluster.StartAgent(settings)
-		// With more clients, four daemons on one busy machine exceed the request timeout.
-		checkSizingRule(t, limit, 2, agent, append(cluster.Servers, agent)...)
+		checkSizingRule(t, limit, agent, append(cluster.Servers, agent)...)
 	})
 }

@@ -24,6 +24,20 @@ groups:
         annotations:
           summary: "High fsync latency"
           description: "The 99th percentile exceeds 1s, so a power failure could lose more than one second of writes."
+      - alert: CoatcheckSlowFsync
+        expr: rate(coatcheck_journal_fsync_seconds_sum[10m]) / rate(coatcheck_journal_fsync_seconds_count[10m]) > 0.02 and coatcheck_journal_syncs_writes == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Writes wait for a slow disk"
+          description: "An fsync takes over 20ms on average, and every write waits for one. Check the disk and what else writes to it."
+      - alert: CoatcheckDiskHung
+        expr: coatcheck_journal_stall_seconds > 5
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "The journal's disk does not respond"
+          description: "A write or an fsync has not returned for over 5s. Check the disk and the kernel log."
       - alert: CoatcheckSnapshotsFailing
         expr: increase(coatcheck_journal_failures_total{operation="snapshot"}[1h]) > 0
         labels: {severity: warning}
@@ -149,13 +163,13 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "Groups are unavailable because their reachable replicas have diverged"
-          description: "Start all servers. If that does not help, see coatcheck cluster accept-data-loss --help."
+          summary: "Groups are unavailable because their replicas are lost or have diverged"
+          description: "Start all servers, and run coatcheck members. If that does not help, see coatcheck cluster accept-data-loss --help."
       - alert: CoatcheckPossibleDataLoss
         expr: increase(coatcheck_cluster_forced_recoveries_total[1h]) > 0
         labels: {severity: warning}
         annotations:
-          summary: "An operator resumed groups that had no intact replica"
+          summary: "An operator resumed groups that had no quorum of intact replicas"
           description: "Writes may be lost or reappear. Consider ending all sessions and flushing the caches."
       - alert: CoatcheckReplicaFailures
         expr: increase(coatcheck_cluster_replica_failures_total[1h]) > 0

@@ -193,6 +193,9 @@ func (m *alertMonitor) checkAlerts(situation string, want ...string) {
 		if value == 0 && strings.Contains(series, "_total{") {
 			continue // most series are unused counters, which would dominate promtool's run time
 		}
+		if strings.HasPrefix(series, "coatcheck_journal_fsync_seconds_sum") && !slices.Contains(want, "SlowFsync") {
+			continue // the machine's disk is shared with other tests, and may really be slow
+		}
 		first := "_" // no sample
 		if previous, ok := m.previous[series]; ok {
 			first = fmt.Sprint(previous)

@@ -290,7 +290,7 @@ func TestSlowDisk_DuringPeerRestart(t *testing.T) {
 	for i := range shortOrLong(1, 3) {
 		slow, restarted := cl.nodes[i], cl.nodes[(i+1)%3]
 		var strace *harness.Process
-		w.runFault(fmt.Sprint(slow, " is slow"), func() { strace = slow.delayFsync() })
+		w.runFault(fmt.Sprint(slow, " is slow"), func() { strace = slow.delayFsync(3 * time.Second) })
 		w.runFault(fmt.Sprint(restarted, " restarts"), func() {
 			restarted.mustStop()
 			restarted.start()
@@ -302,15 +302,15 @@ func TestSlowDisk_DuringPeerRestart(t *testing.T) {
 	w.verify()
 }
 
-// delayFsync delays each fsync of the daemon by 3 s, until the returned process exits. It returns
+// delayFsync delays each fsync of the daemon, until the returned process exits. It returns
 // after the first delayed call.
-func (n *node) delayFsync() *harness.Process {
+func (n *node) delayFsync(delay time.Duration) *harness.Process {
 	t := n.cluster.t
 	t.Helper()
 	// The daemon waits for strace at every system call, so strace needs the daemon's priority.
 	command := append(priorityCommand(), check.RequireProgram(t, "strace"),
 		"-f", "-p", fmt.Sprint(n.PID()), "-e", "signal=none", "-e", "trace=fsync,fdatasync",
-		"-e", "inject=fsync,fdatasync:delay_enter=3s")
+		"-e", fmt.Sprintf("inject=fsync,fdatasync:delay_enter=%dms", delay.Milliseconds()))
 	p := harness.StartProcess(t, n.Path("strace.log"), exec.Command(command[0], command[1:]...))
 	harness.Eventually(t, waitTimeout, "an fsync is delayed", func() (bool, string) {
 		n.MustBeRunning()

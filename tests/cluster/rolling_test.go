@@ -175,11 +175,7 @@ func TestCorruptJournal_RecoversFromPeers(t *testing.T) {
 	cl.seedSessions(numSessions)
 	n := cl.nodes[0]
 	n.mustStop()
-	segment := filepath.Join(n.dataDir(), "journal-0000000000000001")
-	b, err := os.ReadFile(segment)
-	harness.Must(t, err)
-	b[len(b)/2]++
-	harness.Must(t, os.WriteFile(segment, b, 0o600))
+	n.corruptJournal()
 	for range 2 { // the second start reads the new files
 		n.start()
 		cl.awaitBalanced(waitTimeout, cl.nodes...)
@@ -189,7 +185,7 @@ func TestCorruptJournal_RecoversFromPeers(t *testing.T) {
 	if got := strings.Count(n.Log(), "journal is corrupt"); got != 1 {
 		t.Errorf("corruption was logged %d times, want once:\n%s", got, n.Tail())
 	}
-	_, err = os.Stat(segment + ".lost")
+	_, err := os.Stat(filepath.Join(n.dataDir(), "quarantine", firstSegment))
 	harness.Must(t, err)
 }
 

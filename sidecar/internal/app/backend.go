@@ -131,7 +131,7 @@ func (b *backend) ready() error {
 	}
 	var err error
 	if b.journal != nil {
-		err = b.journal.Ready()
+		err = b.checkJournal()
 	}
 	if err == nil && b.node != nil {
 		err = b.node.CheckReady()

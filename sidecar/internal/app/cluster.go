@@ -67,6 +67,11 @@ func (b *backend) connectPeers() error {
 	return nil
 }
 
+// tlsModes maps the values of cluster.tls_mode.
+var tlsModes = map[string]transport.TLSMode{
+	"accept": transport.TLSAccept, "present": transport.TLSPresent, "require": transport.TLSRequire,
+}
+
 func transportConfig(cfg config.Config, log *slog.Logger) transport.Config {
 	var dir string
 	if cfg.Cluster.IsServer() {
@@ -87,6 +92,7 @@ func transportConfig(cfg config.Config, log *slog.Logger) transport.Config {
 		TLSCert:       cfg.Cluster.TLSCert,
 		TLSKey:        cfg.Cluster.TLSKey,
 		TLSCA:         cfg.Cluster.TLSCA,
+		TLSMode:       tlsModes[cfg.Cluster.TLSMode],
 		MaxFrame:      maxPeerFrame(cfg),
 		Log:           log,
 	}
@@ -117,7 +123,8 @@ func (b *backend) prepareServer(dir string) (*replica.Config, error) {
 		Zone: b.cfg.Cluster.Zone, Replicas: b.cfg.Cluster.Replicas, VerifyInterval: b.cfg.Cluster.VerifyInterval,
 		Probation: b.cfg.Cluster.Probation, MaxEntryBytes: maxEntryBytes(b.cfg),
 		Store: b.store, Disk: clusterDisk{b}, Clock: b.clock.Now, Random: rand.NewChaCha8(seed),
-		Log: b.log, Metrics: b.registry,
+		FsyncLatency: func() time.Duration { return b.journal.FsyncLatency() },
+		Log:          b.log, Metrics: b.registry,
 	}, nil
 }
 

@@ -66,6 +66,12 @@ func (n *clusterNode) SetReplicas(ctx context.Context, replicas int) error {
 	return translateRejection(n.ChangeMembership(ctx, membership.Change{Replicas: replicas}))
 }
 
+// AcceptDataLoss implements native.Cluster.
+func (n *clusterNode) AcceptDataLoss(ctx context.Context) (resumed int, err error) {
+	resumed, err = n.Node.AcceptDataLoss(ctx)
+	return resumed, translateRejection(err)
+}
+
 // Verify implements native.Cluster.
 func (n *clusterNode) Verify(ctx context.Context) wire.Pairs {
 	ctx, cancel := context.WithTimeout(ctx, verifyTimeout)

@@ -53,6 +53,8 @@ func (n *clusterNode) describeMembership(view cluster.Status) *status.Membership
 		Rebalancing:     view.Rebalancing,
 		CriticalZone:    view.CriticalZone,
 		Agents:          len(view.Agents),
+		Survivors:       describeSurvivors(view.Leaderless),
+		RecoveryAdvice:  adviseRecovery(view.Status),
 	}
 	for _, s := range view.Servers {
 		server := status.Server{
@@ -67,6 +69,8 @@ func (n *clusterNode) describeMembership(view cluster.Status) *status.Membership
 			LeaderGroups:   s.Leaders,
 			VoterGroups:    s.Voters,
 			LaggingGroups:  s.Lagging,
+			HasQuarantine:  s.HasQuarantine,
+			FsyncMS:        s.FsyncLatency.Milliseconds(),
 		}
 		if s.SinceContact >= 0 {
 			server.LastContactMS = new(s.SinceContact.Milliseconds())
@@ -120,7 +124,7 @@ func (n *clusterNode) collectServer(emit emitFunc) {
 		int64(view.UnderReplicated))
 	emit("coatcheck_cluster_groups_rebalancing", "Raft groups whose replicas are being moved.", int64(view.Rebalancing))
 	emit("coatcheck_cluster_replicas_lagging", "Replicas on this server that are not known to have caught up.", int64(local.Lagging))
-	emit("coatcheck_cluster_awaits_operator", "Whether this server was elected in groups whose reachable replicas have all diverged (1) or not (0).",
+	emit("coatcheck_cluster_awaits_operator", "Whether groups can only resume from this server if an operator accepts data loss (1) or not (0).",
 		boolToGauge(local.AwaitsOperator))
 	emit("coatcheck_cluster_safe_to_stop", "Whether every group keeps a quorum without this server (1) or not (0).",
 		boolToGauge(n.CheckSafeToStop() == nil))

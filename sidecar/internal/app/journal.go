@@ -2,6 +2,7 @@ package app
 
 import (
 	"fmt"
+	"time"
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/config"
 	"github.com/coatcheck/coatcheck/sidecar/internal/journal"
@@ -11,6 +12,13 @@ func hasJournal(cfg config.Config) bool { return cfg.Data != "" && !cfg.Cluster.
 
 // fsyncPolicies maps the values of journal.fsync.
 var fsyncPolicies = map[string]journal.Fsync{"everysec": journal.EverySec, "always": journal.Always, "no": journal.Never}
+
+func fsyncPolicy(cfg config.Config) journal.Fsync {
+	if cfg.Cluster.IsServer() {
+		return journal.Always // Raft assumes that a replica never forgets an entry or a vote
+	}
+	return fsyncPolicies[cfg.Journal.Fsync]
+}
 
 // createJournal creates the data directory and the journal. It does not open the journal.
 func (b *backend) createJournal() error {
@@ -23,7 +31,7 @@ func (b *backend) createJournal() error {
 	}
 	cfg := journal.Config{
 		Dir:               b.cfg.Data,
-		Fsync:             fsyncPolicies[b.cfg.Journal.Fsync],
+		Fsync:             fsyncPolicy(b.cfg),
 		PersistValues:     b.cfg.Journal.Values,
 		Keys:              keys,
 		SnapshotThreshold: int64(b.cfg.Journal.SnapshotAfter),
@@ -34,7 +42,6 @@ func (b *backend) createJournal() error {
 	}
 	if b.node != nil {
 		cfg.Cluster = b.node.Engine()
-		cfg.Fsync = journal.Always // Raft assumes that a replica never forgets an entry or a vote
 	}
 	b.journal = journal.New(cfg, b.store)
 	return nil
@@ -66,6 +73,26 @@ func (b *backend) loadJournal() error {
 			return fmt.Errorf("data directory %s: %w", b.cfg.Data, err)
 		}
 	}
+	if b.cfg.Cluster.IsServer() {
+		quarantined, err := b.journal.HasQuarantine()
+		if err != nil {
+			return fmt.Errorf("data directory %s: %w", b.cfg.Data, err)
+		}
+		if quarantined {
+			b.node.Engine().MarkQuarantined()
+		}
+	}
 	b.markLoaded()
 	return nil
+}
+
+// maxDiskStall is the PHP client's timeout. After a longer write or fsync, requests have failed.
+const maxDiskStall = 5 * time.Second
+
+// checkJournal returns an error if the journal cannot accept writes. It never waits for the disk.
+func (b *backend) checkJournal() error {
+	if b.journal.Stall() > maxDiskStall {
+		return fmt.Errorf("the disk of %s has not responded for over %v", b.cfg.Data, maxDiskStall)
+	}
+	return b.journal.Ready()
 }

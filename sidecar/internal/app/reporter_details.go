@@ -6,11 +6,13 @@ import (
 	"fmt"
 	"os"
 	"slices"
+	"strings"
 
 	dto "github.com/prometheus/client_model/go"
 	"golang.org/x/sys/unix"
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
+	"github.com/coatcheck/coatcheck/sidecar/internal/journal"
 	"github.com/coatcheck/coatcheck/sidecar/internal/status"
 	"github.com/coatcheck/coatcheck/sidecar/internal/wire"
 )
@@ -57,7 +59,11 @@ func sumSamples(metrics []*dto.MetricFamily, name, labelValue string) (sum int64
 }
 
 func (r *reporter) describeDisk(ctx context.Context, reservedBytes int64) *status.Disk {
-	disk := &status.Disk{Directory: r.cfg.Data}
+	disk := &status.Disk{
+		Directory:   r.cfg.Data,
+		FsyncMS:     r.backend.journal.FsyncLatency().Milliseconds(),
+		SyncsWrites: fsyncPolicy(r.cfg) == journal.Always,
+	}
 	stats, statsErr := r.fetchStats(ctx, "")
 	var volume unix.Statfs_t
 	if err := cmp.Or(statsErr, unix.Statfs(r.cfg.Data, &volume)); err != nil {
@@ -204,9 +210,9 @@ func listProblems(report *status.Report) []string {
 		if s.Health() == status.HealthDown {
 			add("Server %s is down.", s.Name)
 		}
-		if s.Health() == status.HealthAwaitsOperator {
-			add("Server %s has groups whose reachable replicas have all diverged. Start all servers. If that does not help, see coatcheck cluster accept-data-loss --help.", s.Name)
-		}
+	}
+	if cluster.RecoveryAdvice != "" {
+		add("%s", strings.ReplaceAll(cluster.RecoveryAdvice, "`", ""))
 	}
 	return problems
 }

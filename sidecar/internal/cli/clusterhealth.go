@@ -110,17 +110,21 @@ func newClusterAcceptDataLoss() *cobra.Command {
 	var r remote
 	cmd := &cobra.Command{
 		Use:   "accept-data-loss",
-		Short: "Resume the groups that have no intact replica",
-		Long: `Resume the groups whose reachable replicas have all diverged.
+		Short: "Resume the groups that cannot recover by themselves",
+		Long: `Resume the groups that cannot recover by themselves. "coatcheck members" shows
+which servers have their data. First start all servers, and restart the one that
+reports the problem: either can bring back an intact replica.
 
-A replica diverges when its server loses leadership with uncommitted writes, and
-is normally rebuilt from another one. If none is left, the group waits. First
-start all servers, and restart the one that reports the problem: either can
-bring back an intact replica.
+If too many of a group's replicas are lost to form a quorum, it continues from
+the one with the most recent log, or empty if there is none. All members must be
+running, so that no quorum can exist elsewhere. If a host is lost, start a server
+with its name and an empty data directory, and never start the old one again.
 
-This command continues from a diverged replica instead. Writes that were never
-acknowledged then take effect and can replace later ones, so a deleted key or an
-ended session can return, and a lock can have two holders.`,
+If all replicas of a group have diverged, it continues from one of them.
+
+Acknowledged writes can be lost, and writes that were never acknowledged can take
+effect. A deleted key or an ended session can return, and a lock can have two
+holders.`,
 		Example: "  coatcheck cluster accept-data-loss",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {

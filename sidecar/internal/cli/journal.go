@@ -121,12 +121,21 @@ Corrupt frames are skipped. A session is dropped if a lost record may have chang
 or destroyed it, so that no logout is undone. Because a lost record may have
 granted a named lock, no named lock is granted for --max-lease.
 
-Use --dry-run to decide between a repair and restoring a backup.`,
-		Example: "  coatcheck journal repair /var/lib/coatcheck",
-		Args:    cobra.ExactArgs(1),
+Use --dry-run to decide between a repair and restoring a backup.
+
+A server that has peers sets a corrupt journal aside and recovers from them. Use
+--quarantine only if no server has any data left, and stop all of them first. The
+result seeds a new cluster. It lacks the groups that this server had no replica
+of, and can include writes that were rolled back or have been superseded.`,
+		Example: "  coatcheck journal repair /var/lib/coatcheck\n" +
+			"  coatcheck journal repair --quarantine /var/lib/coatcheck/quarantine /var/lib/coatcheck",
+		Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) (err error) {
 			if options.Keys, err = f.loadKeys(); err != nil {
 				return wrapFailure(err)
+			}
+			if options.Quarantine != "" {
+				options.Unwrap = replica.UnwrapAnyRecord
 			}
 			report, err := journal.Repair(args[0], options)
 			if err != nil {
@@ -142,6 +151,7 @@ Use --dry-run to decide between a repair and restoring a backup.`,
 	f.addFlags(cmd)
 	flags := cmd.Flags()
 	flags.DurationVar(&options.MaxLease, "max-lease", defaultMaxLease, "longest time for which a named lock may still be held; 0 if no holder is running")
+	flags.StringVar(&options.Quarantine, "quarantine", "", "salvage the journal that a server has set aside in `DIR`")
 	flags.BoolVar(&options.DryRun, "dry-run", false, "only print what would be kept and lost")
 	return cmd
 }

@@ -24,6 +24,7 @@ func newMembers() *cobra.Command {
   VOTER    groups in which the server has a voting replica
   LAGGING  replicas on the server that are not known to have caught up
 
+If groups have no leader, a second table shows which servers have their data.
 The last lines show the health of the groups and the state of the local node.`,
 		Example: "  coatcheck members\n  coatcheck members --json",
 		Args:    cobra.NoArgs,
@@ -65,12 +66,16 @@ func printMembers(w io.Writer, cluster row) error {
 		"LEADER:leader_groups,VOTER:voter_groups,LAGGING:lagging_groups", servers); err != nil {
 		return err
 	}
-	lines := []string{"", describeCluster(cluster)}
-	for _, server := range servers {
-		if server.getBool("awaits_operator") {
-			lines = append(lines, fmt.Sprintf("%s has groups whose reachable replicas have all diverged; "+
-				"see coatcheck cluster accept-data-loss --help", server.getString("name")))
+	if survivors := cluster.getRows("survivors"); len(survivors) > 0 {
+		fmt.Fprintln(w)
+		if err := printTable(w, "MOST RECENT:most_recent,INTACT:intact,DIVERGED:diverged,EMPTY:empty,UNKNOWN:unknown,"+
+			"QUORUM LOST:quorum_lost,LEADERLESS GROUPS:groups", survivors); err != nil {
+			return err
 		}
+	}
+	lines := []string{"", describeCluster(cluster)}
+	if advice := cluster.getString("recovery_advice"); advice != "" {
+		lines = append(lines, advice)
 	}
 	if zone := cluster.getString("critical_zone"); zone != "" {
 		lines = append(lines, fmt.Sprintf("zone %s holds the quorum of a group; add servers in other zones to survive its loss", zone))
@@ -81,6 +86,9 @@ func printMembers(w io.Writer, cluster row) error {
 }
 
 func describeCluster(c row) string {
+	if c.getString("uuid") == "" && c.getString("recovery_advice") != "" {
+		return fmt.Sprintf("cluster %s: no reachable server has a usable journal", c.getString("id"))
+	}
 	if c.getString("uuid") == "" {
 		return fmt.Sprintf("cluster %s: not bootstrapped", c.getString("id"))
 	}

@@ -30,6 +30,9 @@ func newClusterRecover() *cobra.Command {
 Afterwards, start it together with empty servers, and run "coatcheck cluster
 bootstrap". The original files are kept in a subdirectory.
 
+If you can run a server under each name, "coatcheck cluster accept-data-loss" does
+the same without stopping the groups that still work.
+
 Stop all servers of the old cluster first. Writes that had not reached the
 survivor are lost, so pass copies of the data directories of any other survivors
 as OTHER_DIR. Each group is recovered from the most recent log.

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/membership"
@@ -118,7 +119,7 @@ func (n *Node) Verify(ctx context.Context) []replica.Verification {
 }
 
 // AcceptDataLoss calls replica.Engine.AcceptDataLoss on all reachable servers, and returns the
-// number of groups that have resumed.
+// number of groups that have resumed. If there are none because members are unreachable, it says so.
 func (n *Node) AcceptDataLoss(ctx context.Context) (resumed int, err error) {
 	servers := n.reachableServers()
 	if len(servers) == 0 {
@@ -129,7 +130,18 @@ func (n *Node) AcceptDataLoss(ctx context.Context) (resumed int, err error) {
 		resumed += response.Resumed
 		err = errors.Join(err, callErr)
 	}
-	return resumed, err
+	if resumed > 0 || err != nil {
+		return resumed, err
+	}
+	status, err := n.Status(ctx)
+	for _, group := range status.Leaderless {
+		if len(group.Unknown) > 0 {
+			return 0, membership.Reject("group %d may still have a quorum, because %s did not report on it; "+
+				"start all servers, with an empty data directory if theirs is lost, and try again",
+				group.Group, strings.Join(group.Unknown, ", "))
+		}
+	}
+	return 0, err
 }
 
 func waitForNextPoll(ctx context.Context) bool {
@@ -192,6 +204,9 @@ func (n *Node) serveAdmin(body []byte) ([]byte, error) {
 }
 
 func (n *Node) executeAdmin(request adminRequest) (response adminResponse, err error) {
+	if err := n.engine.CheckStarted(); err != nil {
+		return response, err
+	}
 	if request.Attempt != nil {
 		if err := n.engine.CheckAttempt(request.Attempt); err != nil {
 			return response, err

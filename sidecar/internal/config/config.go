@@ -362,6 +362,15 @@ type Cluster struct {
 
 	// TLSCA is the CA certificate file used to verify other nodes.
 	TLSCA string `key:"tls_ca" default:"" allow:"an absolute path, or empty"`
+
+	// TLSMode introduces certificates into a running cluster. Restart all nodes with "accept", then
+	// with "present", and then with "require". Nodes that are more than one step apart reject each
+	// other, and having no tls_cert is the step before "accept".
+	//
+	//   - accept: also accept certificates of the CA, but do not present tls_cert yet.
+	//   - present: present tls_cert, but still accept nodes that have only the secret.
+	//   - require: accept only certificates of the CA.
+	TLSMode string `key:"tls_mode" default:"require" oneof:"accept present require"`
 }
 
 // The values of Cluster.Role in a cluster.

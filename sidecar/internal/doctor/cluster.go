@@ -1,13 +1,14 @@
 package doctor
 
 import (
+	"cmp"
 	"fmt"
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/status"
 )
 
 const fixQuorum = "Start the stopped servers, and check the network and the shared secret. " +
-	"If a quorum is lost permanently, see `coatcheck cluster recover --help`."
+	"If a quorum is lost permanently, see `coatcheck cluster accept-data-loss --help`."
 
 func (d *daemon) checkCluster(c check) {
 	m := d.members.Cluster
@@ -18,6 +19,9 @@ func (d *daemon) checkCluster(c check) {
 	case d.membersErr != nil:
 		c.fail("Check cluster.servers or cluster.join. "+fixQuorum, "the state of the servers is unknown: %v", d.membersErr)
 		return
+	case m.UUID == "" && m.RecoveryAdvice != "":
+		c.fail(m.RecoveryAdvice, "no reachable server has a usable journal")
+		return
 	case m.UUID == "":
 		c.fail("Start all servers. For a new cluster, run `coatcheck cluster bootstrap NAME...`; to join one, run `coatcheck cluster add NAME` there.",
 			"this node is not part of a bootstrapped cluster")
@@ -25,7 +29,13 @@ func (d *daemon) checkCluster(c check) {
 	}
 	before := len(c.report.Findings)
 	if m.Leaderless > 0 {
-		c.fail(fixQuorum, "%d of %d groups have no leader reachable from this node", m.Leaderless, m.Groups)
+		c.fail(cmp.Or(m.RecoveryAdvice, fixQuorum), "%d of %d groups have no leader reachable from this node", m.Leaderless, m.Groups)
+	}
+	for _, s := range m.Survivors {
+		if s.QuorumLost {
+			c.fail("Run `coatcheck members` for the details.", "groups %s have lost their quorum; the most recent data is on %s",
+				s.Groups, cmp.Or(s.MostRecent, "no server"))
+		}
 	}
 	for _, s := range m.Servers {
 		checkServer(c, s)
@@ -51,7 +61,9 @@ func checkServer(c check, s status.Server) {
 		c.warn(fmt.Sprintf("Run `coatcheck cluster add %s`, or stop it.", s.Name), "server %s is running, but is not a member", s.Name)
 	case s.AwaitsOperator:
 		c.fail("Start all servers. If that does not help, see `coatcheck cluster accept-data-loss --help`.",
-			"server %s has groups whose reachable replicas have all diverged", s.Name)
+			"groups wait for an operator to resume them from server %s", s.Name)
+	case s.FsyncMS >= slowFsyncMS:
+		c.warn(fixSlowDisk, "fsync takes %d ms on server %s, and every write waits for it", s.FsyncMS, s.Name)
 	case !s.Eligible:
 		c.warn(fmt.Sprintf("Run coatcheck doctor on %s, and read its log.", s.Name), "server %s is not eligible for leadership", s.Name)
 	}

@@ -182,6 +182,15 @@ func (d *daemon) checkMemoryLimit(c check, setting string, m *status.Contents) {
 	}
 }
 
+// An fsync is slow if it adds noticeably to every write, or exceeds the interval of everysec. The
+// alerts have the same thresholds.
+const (
+	slowFsyncMS           = 20
+	slowBackgroundFsyncMS = 1000
+)
+
+const fixSlowDisk = "Check the disk, and what else writes to it. Move the data directory to an SSD of its own."
+
 func (d *daemon) checkDisk(c check) {
 	disk := d.detailed.Details.Disk
 	switch {
@@ -204,6 +213,10 @@ func (d *daemon) checkDisk(c check) {
 		c.fail(fix, "%s, but the next snapshot needs up to %s", free, formatBytes(disk.SnapshotBytes))
 	case disk.FreeBytes < needed:
 		c.warn(fix, "%s, but the journal and the next snapshot need up to %s", free, formatBytes(needed))
+	case disk.SyncsWrites && disk.FsyncMS >= slowFsyncMS:
+		c.warn(fixSlowDisk, "fsync takes %d ms in %s, and every write waits for it", disk.FsyncMS, disk.Directory)
+	case disk.FsyncMS >= slowBackgroundFsyncMS:
+		c.warn(fixSlowDisk, "fsync takes %d ms in %s, so a power failure could lose that much more", disk.FsyncMS, disk.Directory)
 	default:
 		c.pass("%s; the journal and the next snapshot need up to %s", free, formatBytes(needed))
 	}

@@ -44,6 +44,20 @@ func TestCheckDisk_Thresholds(t *testing.T) {
 	}
 }
 
+func TestCheckDisk_SlowFsync(t *testing.T) {
+	for disk, want := range map[status.Disk]Status{
+		{FsyncMS: 19, SyncsWrites: true}: OK,
+		{FsyncMS: 20, SyncsWrites: true}: Warning,
+		{FsyncMS: 999}:                   OK,
+		{FsyncMS: 1000}:                  Warning,
+	} {
+		disk.FreeBytes = 1
+		d := new(daemon)
+		d.detailed.Details = &status.Details{Disk: &disk}
+		expectStatus(t, "disk", d.checkDisk, want)
+	}
+}
+
 func TestCheckCluster_FindsEachProblem(t *testing.T) {
 	for name, c := range map[string]struct {
 		change func(*status.Cluster)

@@ -3,8 +3,12 @@ package journal
 import (
 	"errors"
 	"fmt"
+	"io/fs"
 	"log/slog"
 	"os"
+	"path/filepath"
+	"slices"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -96,6 +100,9 @@ func New(cfg Config, s *store.Store) *Journal {
 	}
 	if cfg.Metrics == nil {
 		cfg.Metrics = NewMetrics(prometheus.NewRegistry())
+	}
+	if cfg.Fsync == Always {
+		cfg.Metrics.syncsWrites.Set(1)
 	}
 	if cfg.Keys != nil {
 		s.MarkEncrypted()
@@ -224,11 +231,21 @@ func (j *Journal) load() error {
 	return nil
 }
 
-// quarantine renames all journal files so that they are never replayed. It goes from oldest to
+// quarantineDir is the subdirectory for a server's corrupt journal. Later ones get a numeric suffix.
+// The daemon never changes or removes them.
+const quarantineDir = "quarantine"
+
+// quarantine moves all journal files aside so that they are never replayed. It goes from oldest to
 // newest, so an interrupted run leaves a detectable gap rather than a valid but stale journal.
 func (j *Journal) quarantine(c fileSet, corruption *CorruptionError) error {
-	j.cfg.Log.Error("journal is corrupt, recovering from other replicas; check the disk and delete the *.lost files",
-		"file", corruption.File, "offset", corruption.Offset, "error", corruption.Err)
+	subdir := j.dir.uniqueName(quarantineDir)
+	target, err := j.dir.createSubdirectory(subdir)
+	if err != nil {
+		return err
+	}
+	defer target.Close()
+	j.cfg.Log.Error("journal is corrupt and was set aside; check the disk, and keep the files until all groups have recovered from other replicas",
+		"file", corruption.File, "offset", corruption.Offset, "error", corruption.Err, "moved_to", j.dir.path(subdir))
 	var names []string
 	for _, n := range c.snapshots {
 		names = append(names, fileName(snapshotPrefix, n))
@@ -237,11 +254,17 @@ func (j *Journal) quarantine(c fileSet, corruption *CorruptionError) error {
 		names = append(names, fileName(segmentPrefix, n))
 	}
 	for _, name := range append(names, watermarkName) {
-		if err := j.dir.Rename(name, j.dir.uniqueName(name+".lost")); err != nil && !errors.Is(err, os.ErrNotExist) {
+		if err := j.dir.Rename(name, filepath.Join(subdir, name)); err != nil && !errors.Is(err, os.ErrNotExist) {
 			return err
 		}
 	}
-	return j.dir.sync()
+	return errors.Join(target.sync(), j.dir.sync())
+}
+
+// HasQuarantine reports whether the directory of an open journal holds a corrupt one that was set aside.
+func (j *Journal) HasQuarantine() (bool, error) {
+	entries, err := fs.ReadDir(j.dir.FS(), ".")
+	return slices.ContainsFunc(entries, func(e fs.DirEntry) bool { return strings.HasPrefix(e.Name(), quarantineDir) }), err
 }
 
 // Tick runs the periodic fsync, retries failed writes and starts maintenance. It must be called at
@@ -269,6 +292,15 @@ func (j *Journal) startWatermarkSync() {
 		}
 	})
 }
+
+// FsyncLatency returns the duration of recent fsyncs, or of the write or fsync in progress if that is
+// longer. It never blocks.
+func (j *Journal) FsyncLatency() time.Duration {
+	return max(time.Duration(j.cfg.Metrics.recentFsync.Load()), j.Stall())
+}
+
+// Stall returns for how long the write or fsync in progress has been running. It never blocks.
+func (j *Journal) Stall() time.Duration { return j.cfg.Metrics.stall() }
 
 // Snapshot compacts the journal: it writes the whole store to a new file and removes the files
 // that this supersedes. The store keeps serving requests meanwhile.

@@ -1,18 +1,56 @@
 package journal
 
-import "github.com/prometheus/client_golang/prometheus"
+import (
+	"sync/atomic"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+)
 
 // Metrics holds the journal's Prometheus collectors.
 type Metrics struct {
-	writable  prometheus.Gauge
-	written   prometheus.Counter
-	failures  *prometheus.CounterVec
-	fsync     prometheus.Histogram
-	snapshot  prometheus.Histogram
-	replay    prometheus.Gauge
-	bytes     *prometheus.GaugeVec
-	free      prometheus.Gauge
-	shortfall prometheus.Gauge
+	writable    prometheus.Gauge
+	written     prometheus.Counter
+	failures    *prometheus.CounterVec
+	fsync       prometheus.Histogram
+	snapshot    prometheus.Histogram
+	replay      prometheus.Gauge
+	bytes       *prometheus.GaugeVec
+	free        prometheus.Gauge
+	shortfall   prometheus.Gauge
+	syncsWrites prometheus.Gauge
+
+	recentFsync atomic.Int64 // moving average, as a time.Duration
+	// The histogram learns of a call only when it returns, which on a hung disk is never.
+	writing, syncing stopwatch
+}
+
+// stopwatch times an operation while it is in progress.
+type stopwatch struct {
+	startedAt atomic.Int64 // time since stopwatchEpoch; 0 if it is stopped
+}
+
+var stopwatchEpoch = time.Now()
+
+func (s *stopwatch) start() { s.startedAt.Store(int64(time.Since(stopwatchEpoch))) }
+func (s *stopwatch) stop()  { s.startedAt.Store(0) }
+
+func (s *stopwatch) elapsed() time.Duration {
+	startedAt := time.Duration(s.startedAt.Load())
+	if startedAt == 0 {
+		return 0
+	}
+	return time.Since(stopwatchEpoch) - startedAt
+}
+
+func (m *Metrics) stall() time.Duration { return max(m.writing.elapsed(), m.syncing.elapsed()) }
+
+// fsyncAverageWeight is roughly the number of fsyncs that Metrics.recentFsync covers.
+const fsyncAverageWeight = 8
+
+func (m *Metrics) observeFsync(elapsed time.Duration) {
+	m.fsync.Observe(elapsed.Seconds())
+	m.recentFsync.Add((int64(elapsed) - m.recentFsync.Load()) / fsyncAverageWeight)
 }
 
 // NewMetrics creates the collectors and registers them with r.
@@ -47,7 +85,13 @@ func NewMetrics(r prometheus.Registerer) *Metrics {
 		shortfall: prometheus.NewGauge(prometheus.GaugeOpts{
 			Name: "coatcheck_journal_reserve_missing_bytes", Help: "Disk space that the next snapshot may need but that could not be reserved.",
 		}),
+		syncsWrites: prometheus.NewGauge(prometheus.GaugeOpts{
+			Name: "coatcheck_journal_syncs_writes", Help: "Whether writes wait for an fsync (1), as on a server, or not (0).",
+		}),
 	}
+	r.MustRegister(m.syncsWrites, prometheus.NewGaugeFunc(prometheus.GaugeOpts{
+		Name: "coatcheck_journal_stall_seconds", Help: "Duration so far of the journal write or fsync in progress.",
+	}, func() float64 { return m.stall().Seconds() }))
 	r.MustRegister(m.writable, m.written, m.failures, m.fsync, m.snapshot, m.replay, m.bytes, m.free, m.shortfall)
 	for _, operation := range []string{"write", "fsync", "snapshot"} {
 		m.failures.WithLabelValues(operation)

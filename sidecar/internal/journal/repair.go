@@ -18,6 +18,9 @@ type RepairOptions struct {
 	Keys *Keys
 	// MaxLease is how long named locks get no new holders if a grant may have been lost.
 	MaxLease time.Duration
+	// Quarantine is the path of a journal that a server has set aside. If it is set, that journal is
+	// salvaged, and replaces the current one.
+	Quarantine string
 	// DryRun only produces the report.
 	DryRun bool
 	// Unwrap returns the store records in a cluster record. If it is nil, those are an error.
@@ -49,7 +52,14 @@ func Repair(dir string, options RepairOptions) (*RepairReport, error) {
 		return nil, err
 	}
 	defer survivor.Close()
-	files, err := listFiles(survivor.dir, options.Keys)
+	source := survivor.dir
+	if options.Quarantine != "" {
+		if source, err = openDirectory(options.Quarantine); err != nil {
+			return nil, err
+		}
+		defer source.Close()
+	}
+	files, err := listFiles(source, options.Keys)
 	if err != nil {
 		return nil, err
 	}
@@ -61,6 +71,7 @@ func Repair(dir string, options RepairOptions) (*RepairReport, error) {
 		return nil, err
 	}
 	r := &repairer{RepairOptions: options, files: files}
+	r.report.WasCluster = survivor.dir.isCluster() || options.Quarantine != ""
 	if err := r.read(now); err != nil {
 		return nil, err
 	}
@@ -94,7 +105,6 @@ type repairer struct {
 // read salvages the journal, whose clock reads now.
 func (r *repairer) read(now int64) error {
 	r.salvage = store.NewSalvage()
-	r.report.WasCluster = r.files.dir.isCluster()
 	if err := r.readFiles(); err != nil {
 		return err
 	}

@@ -98,6 +98,8 @@ func (s *segment) append(records recordQueue, sync bool) (int, error) {
 
 // write appends frames and rolls back a partial write.
 func (s *segment) write(frames []byte) error {
+	s.metrics.writing.start()
+	defer s.metrics.writing.stop()
 	if _, err := s.file.Write(frames); err != nil {
 		s.dirtyTail = true
 		s.wasTruncated = true
@@ -146,11 +148,13 @@ func (s *segment) sync() error {
 		return nil
 	}
 	start, size := time.Now(), s.size.Load()
+	s.metrics.syncing.start()
+	defer s.metrics.syncing.stop()
 	if err := s.file.Sync(); err != nil {
 		s.metrics.failures.WithLabelValues("fsync").Inc()
 		return fmt.Errorf("%w: %w", errFsync, err)
 	}
-	s.metrics.fsync.Observe(time.Since(start).Seconds())
+	s.metrics.observeFsync(time.Since(start))
 	s.markSynced(size)
 	return nil
 }

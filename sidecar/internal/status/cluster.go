@@ -30,6 +30,20 @@ type Membership struct {
 	Servers         []Server `json:"servers"`
 	Agents          int      `json:"agents"`               // those that are connected
 	AgentList       []Agent  `json:"agent_list,omitempty"` // only with Query.Details
+
+	Survivors      []Survivors `json:"survivors,omitempty"`       // of the groups without a leader
+	RecoveryAdvice string      `json:"recovery_advice,omitempty"` // set if an operator has to act
+}
+
+// Survivors tells which servers have the data of some groups. Its lists are separated by commas.
+type Survivors struct {
+	Groups     string `json:"groups"`
+	MostRecent string `json:"most_recent"` // the server with the most recent log, if any has data
+	Intact     string `json:"intact"`
+	Diverged   string `json:"diverged"`
+	Empty      string `json:"empty"`
+	Unknown    string `json:"unknown"`
+	QuorumLost bool   `json:"quorum_lost"` // too few voters still exist to elect a leader
 }
 
 // Server is a server of the cluster.
@@ -46,6 +60,8 @@ type Server struct {
 	LeaderGroups   int    `json:"leader_groups"`
 	VoterGroups    int    `json:"voter_groups"`
 	LaggingGroups  int    `json:"lagging_groups"`
+	HasQuarantine  bool   `json:"has_quarantine"` // it has set a corrupt journal aside
+	FsyncMS        int64  `json:"fsync_ms"`       // see Disk.FsyncMS
 }
 
 // Health is the most serious condition of a server.

@@ -161,6 +161,9 @@ type Disk struct {
 	// SnapshotBytes estimates the size of the next snapshot.
 	SnapshotBytes int64 `json:"snapshot_bytes"`
 	// JournalBytes is the size to which the journal grows before it is compacted.
-	JournalBytes int64  `json:"journal_bytes"`
-	Error        string `json:"error,omitempty"` // set if FreeBytes is unknown
+	JournalBytes int64 `json:"journal_bytes"`
+	// FsyncMS is the duration of recent fsyncs, or of a write or fsync that is taking longer.
+	FsyncMS     int64  `json:"fsync_ms"`
+	SyncsWrites bool   `json:"syncs_writes"`    // each write waits for an fsync
+	Error       string `json:"error,omitempty"` // set if FreeBytes is unknown
 }

@@ -20,24 +20,38 @@ func (g *group) isDivergedLeader() bool {
 	return g.raft != nil && g.role == raft.StateLeader && g.isDiverged() && !g.acceptsDataLoss
 }
 
-// awaitsOperator reports whether the group is unavailable because no reachable replica has exactly
-// its committed state.
-func (g *group) awaitsOperator() bool {
+// lacksSuccessor reports whether this diverged leader has found no replica that has exactly the
+// committed state.
+func (g *group) lacksSuccessor() bool {
 	return g.isDivergedLeader() && g.engine.cfg.Clock()-g.roleChangedAt > operatorDelay.Milliseconds()
 }
 
+// awaitsOperator reports whether the group is unavailable until Engine.AcceptDataLoss is called on
+// this server.
+func (g *group) awaitsOperator() bool { return g.lacksSuccessor() || g.mustRefound() }
+
 // AcceptDataLoss resumes the groups for which this server awaits an operator, and returns their
-// number. Its stores become authoritative, with any writes that were never committed.
+// number. Its stores become authoritative, with any writes that were never committed, and without
+// any that have reached only the lost replicas.
 func (e *Engine) AcceptDataLoss() (resumed int) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
+	var refounded []int
 	for _, g := range e.allGroups() {
-		if g.awaitsOperator() {
+		switch {
+		case g.lacksSuccessor():
 			g.acceptsDataLoss = true
 			resumed++
+		case g.mustRefound():
+			g.run(g.refound)
+			refounded = append(refounded, g.index)
 		}
 	}
-	return resumed
+	if len(refounded) > 0 {
+		e.cfg.Log.Warn("resuming without a quorum of the old replicas; writes may be lost or reappear", "groups", refounded)
+	}
+	e.processGroups()
+	return resumed + len(refounded)
 }
 
 // proposeStore makes a diverged store authoritative by replicating all of its shards.

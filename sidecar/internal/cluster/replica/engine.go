@@ -74,6 +74,8 @@ type Config struct {
 	// OnLeadership is called when this server becomes the active leader of a group. It must not
 	// block, and may call no method of the Engine other than LocalState.
 	OnLeadership func()
+	// FsyncLatency optionally returns how long Disk takes to sync, for Status. It must not block.
+	FsyncLatency func() time.Duration
 
 	Log     *slog.Logger
 	Metrics prometheus.Registerer // optional
@@ -125,6 +127,7 @@ type Engine struct {
 	persisted [Groups]persistedReplica // filled by Restore, consumed by Start
 	runQueue  []*group                 // see scheduleGroup
 	ticks     int
+	started   bool // see Start
 
 	members     membership.Membership
 	placement   membership.Placement // of members
@@ -146,7 +149,9 @@ type Engine struct {
 	unflushedBytes    int    // appended since the last flush started
 	scratch           []byte // reusable buffer for a WAL record
 
-	draining           bool                 // shedding leadership
+	draining           bool // shedding leadership
+	hasQuarantine      bool // see MarkQuarantined
+	unloggedElections  []wonElections
 	hasCaughtUp        bool                 // see CheckCaughtUp
 	probation          membership.Probation // of this server
 	receivingUntilTick int                  // see flagReceivingSnapshot
@@ -185,6 +190,12 @@ func (e *Engine) Start() {
 		g.run(func() { g.fail(g.restoreReplica(&e.persisted[n])) })
 		e.persisted[n] = persistedReplica{}
 	}
+	if e.members.Exists() {
+		// The previous run may have written records without syncing them. Raft acknowledges restored
+		// entries and votes without writing them again, so a flush has to precede that.
+		e.appendToWAL(encodeMembership(e.members, e.founding))
+	}
+	e.started = true
 	e.refreshHeader()
 	e.warnIfZoneDiffers()
 }
@@ -361,6 +372,9 @@ func (e *Engine) tick() {
 	e.contactServers() // first, because a server ignores other items until it has the membership
 	for _, g := range e.allGroups() {
 		g.run(g.tick)
+	}
+	if e.ticks%maintenanceTicks == 0 {
+		e.logElections()
 	}
 	e.refreshElecting()
 	e.requestEvictions()

@@ -29,9 +29,10 @@ type group struct {
 	replica
 	store     storeStatus
 	notice    receivedNotice
-	verified  verifyRound // the last round that this server completed as leader
-	scheduled bool        // in Engine.runQueue
-	failure   error       // see fail
+	reports   map[uint64]receivedReport // by server; see exchangeReports
+	verified  verifyRound               // the last round that this server completed as leader
+	scheduled bool                      // in Engine.runQueue
+	failure   error                     // see fail
 }
 
 // replica is the state of one Raft node. A replica that has failed keeps everything but raft. Only
@@ -48,6 +49,12 @@ type replica struct {
 	passiveSince    int64 // start of the wait for another replica to lead, or to be added
 	termEndedTick   int   // see endTerm
 	mayVoteAtTick   int   // until then, a leader's lease may rely on this replica
+
+	failures int // since the group last had an active leader
+
+	// For electionCause.
+	isFounder       bool                        // it has created the group, and has not been elected yet
+	leadershipOffer struct{ from, term uint64 } // the last MsgTimeoutNow
 
 	// How the store relates to the log.
 	lastLocalEntry position   // last entry executed here as leader, so already in the store
@@ -217,6 +224,7 @@ func (g *group) run(handle func()) {
 		g.engine.cfg.Log.Error("replica failed and will be restarted or rebuilt", "group", g.index, "error", g.failure)
 		g.engine.metrics.replicaFailures.Inc()
 		g.failure = nil
+		g.failures++
 		g.stopRaft()
 		if g.engine.cfg.failpoints.discardEarly {
 			g.discardReplica()
@@ -232,6 +240,9 @@ func (g *group) tick() {
 	g.waiters.fail(errQuorumTimeout, func(w waiter) bool { return now-w.startedAt > RequestTimeout.Milliseconds() })
 	if e.ticks%responseCacheTicks == 0 {
 		g.responses.expire()
+	}
+	if e.ticks%maintenanceTicks == 0 {
+		g.exchangeReports()
 	}
 	if g.raft == nil {
 		if g.log != nil && e.ticks%restartTicks == 0 {

@@ -122,7 +122,7 @@ func (e *Engine) maybeCreateGroups() {
 	}
 	for _, g := range e.allGroups() {
 		if g.replicaID == 0 { // a crash may have interrupted an earlier call
-			g.run(g.bootstrapReplica)
+			g.run(func() { g.foundReplica(position{Index: 1, Term: 1}) })
 		}
 	}
 	e.founding = false
@@ -160,6 +160,9 @@ func (e *Engine) planBootstrap(names []string) (m membership.Membership, founder
 		return m, 0, membership.Reject("servers %s and %s both have data; empty the data directories of all but one",
 			withData[0], withData[1])
 	}
+	if len(withData) == 0 && e.knowsOfQuarantine() {
+		return m, 0, membership.Reject("%v", errQuarantined)
+	}
 	id, err := uuid.NewRandomFromReader(e.cfg.Random)
 	if err != nil {
 		return m, 0, fmt.Errorf("generate cluster UUID: %w", err)
@@ -173,11 +176,25 @@ func (e *Engine) planBootstrap(names []string) (m membership.Membership, founder
 	return m, m.Servers[0].ID(), nil
 }
 
-// bootstrapReplica creates a group with the local replica as its only voter. The other servers join
-// it like any later one, and receive the store's contents in a snapshot.
-func (g *group) bootstrapReplica() {
+// MarkQuarantined states that this server has set a corrupt journal aside. It may be the only copy
+// of a cluster's data, so no server then suggests or accepts the bootstrap of an empty cluster.
+func (e *Engine) MarkQuarantined() {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	e.hasQuarantine = true
+}
+
+// knowsOfQuarantine reports whether this or another running server has a quarantined journal.
+func (e *Engine) knowsOfQuarantine() bool {
+	return e.hasQuarantine || slices.ContainsFunc(e.connected, func(id uint64) bool {
+		return e.isReachable(id) && e.headerOf(id).Flags&flagHasQuarantine != 0
+	})
+}
+
+// foundReplica creates a group with the local replica as its only voter, and a log that starts at
+// first. The other servers join it like any later one, and receive the store's contents in a snapshot.
+func (g *group) foundReplica(first position) {
 	id := membership.ReplicaID(g.engine.id, g.engine.cfg.Random.Uint64())
-	first := position{Index: 1, Term: 1}
 	log := newStorage(logBase{first, &pb.ConfState{Voters: []uint64{id}}})
 	log.hardState = &pb.HardState{Term: new(first.Term), Vote: new(uint64(0)), Commit: new(first.Index)}
 	if err := g.openReplica(id, log, consistentUpTo(first)); err != nil {
@@ -185,6 +202,7 @@ func (g *group) bootstrapReplica() {
 		return
 	}
 	g.persistReplica()
+	g.isFounder = true
 	g.fail(g.raft.Campaign())
 	g.engine.scheduleGroup(g)
 }

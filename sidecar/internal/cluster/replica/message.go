@@ -18,6 +18,7 @@ type packetHeader struct {
 	Name              string      `cbor:"4,keyasint,omitempty"` // this, Zone and Replicas are from Config
 	Zone              string      `cbor:"5,keyasint,omitempty"`
 	Replicas          int         `cbor:"6,keyasint,omitempty"`
+	FsyncMillis       int64       `cbor:"7,keyasint,omitempty"` // see Config.FsyncLatency
 }
 
 type serverFlags uint64
@@ -28,6 +29,7 @@ const (
 	flagReceivingSnapshot                         // is receiving snapshots, so it responds slowly
 	flagCatchingUp                                // see Engine.CheckCaughtUp
 	flagAwaitsOperator                            // see group.awaitsOperator
+	flagHasQuarantine                             // see Engine.MarkQuarantined
 )
 
 // item is a control message, usually about one Raft group. Exactly one pointer is set. An item of a
@@ -43,6 +45,7 @@ type item struct {
 	Evict           *store.Excess          `cbor:"8,keyasint,omitempty"` // the sender is low on memory
 	Checksum        *checksumReport        `cbor:"9,keyasint,omitempty"`
 	Rebuild         *rebuildRequest        `cbor:"10,keyasint,omitempty"`
+	Report          *replicaReport         `cbor:"11,keyasint,omitempty"`
 }
 
 // position identifies a log entry.
@@ -67,6 +70,16 @@ type leadershipNotice struct {
 	Config  groupConfig `cbor:"3,keyasint"`
 	// SettledAt is the leader's applied index, or 0 unless group.isConfigSettled.
 	SettledAt uint64 `cbor:"4,keyasint,omitempty"`
+}
+
+// replicaReport tells what the sender has of a group that has no leader.
+type replicaReport struct {
+	ReplicaID    uint64        `cbor:"1,keyasint,omitempty"` // 0 if it has no replica
+	Term         uint64        `cbor:"2,keyasint,omitempty"` // the highest that it has seen
+	State        RecoveryState `cbor:"3,keyasint,omitempty"`
+	Last         position      `cbor:"4,keyasint,omitzero"` // this and Config are unset for GroupMissing
+	Config       groupConfig   `cbor:"5,keyasint,omitzero"`
+	KeepsFailing bool          `cbor:"6,keyasint,omitempty"` // a restart has not helped
 }
 
 // replicaInvite asks the receiver to create a replica.

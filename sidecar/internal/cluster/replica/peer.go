@@ -101,6 +101,9 @@ func (e *Engine) refreshHeader() {
 		ClusterUUID: e.members.UUID, MembershipVersion: e.members.Version,
 		Name: e.cfg.Name, Zone: e.cfg.Zone, Replicas: e.cfg.Replicas,
 	}
+	if e.cfg.FsyncLatency != nil {
+		header.FsyncMillis = e.cfg.FsyncLatency().Milliseconds()
+	}
 	set := func(flag serverFlags, enabled bool) {
 		if enabled {
 			header.Flags |= flag
@@ -110,10 +113,11 @@ func (e *Engine) refreshHeader() {
 	set(flagHasStandaloneData, e.hasStandaloneData())
 	set(flagReceivingSnapshot, e.ticks < e.receivingUntilTick)
 	set(flagCatchingUp, !e.hasCaughtUp)
+	set(flagHasQuarantine, e.hasQuarantine)
 	awaiting := e.countGroups((*group).awaitsOperator)
 	set(flagAwaitsOperator, awaiting > 0)
 	if header.Flags&^e.header.Flags&flagAwaitsOperator != 0 {
-		e.cfg.Log.Error("all reachable replicas of some groups have diverged; start the other servers, or see coatcheck cluster accept-data-loss --help",
+		e.cfg.Log.Error("groups cannot resume without an operator; see coatcheck members",
 			"groups", awaiting)
 	}
 	if header != e.header {
@@ -295,6 +299,8 @@ func (g *group) handleItem(from uint64, m *item) {
 		g.handleSnapshotChunk(from, m.SnapshotChunk)
 	case m.Checksum != nil:
 		g.handleChecksumReport(m.Checksum)
+	case m.Report != nil:
+		g.recordReport(from, *m.Report)
 	case m.Rebuild != nil:
 		g.handleRebuildRequest(m.Rebuild)
 	}

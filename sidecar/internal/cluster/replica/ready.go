@@ -90,7 +90,7 @@ func (g *group) handleStateChange(s *raft.SoftState, hard *pb.HardState) {
 			outgoing: make(map[uint64]outgoingSnapshot), acceptsDataLoss: g.engine.cfg.failpoints.leadWhenDiverged,
 		}
 		g.clock.synchronized = true // it now defines the group's time
-		g.engine.metrics.elections.Inc()
+		g.recordElection()
 	}
 }
 

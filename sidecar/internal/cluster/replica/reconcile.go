@@ -234,6 +234,8 @@ type receivedNotice struct {
 
 func (g *group) recordNotice(leader uint64, notice leadershipNotice) {
 	g.notice = receivedNotice{notice, leader, g.engine.ticks}
+	g.reports = nil
+	g.failures = 0
 }
 
 // hasRecentNotice reports whether the group has a leader that is in contact with this server.

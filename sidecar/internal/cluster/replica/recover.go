@@ -17,7 +17,8 @@ type Recovery struct {
 	groups  [Groups]RecoveredGroup
 }
 
-// RecoveryState describes what a Recovery has of a group. Higher values are better.
+// RecoveryState describes what has survived of a group. Higher values are better. They are sent
+// between servers.
 type RecoveryState uint8
 
 const (

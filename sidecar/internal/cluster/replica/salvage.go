@@ -11,13 +11,12 @@ import (
 )
 
 var errHasPeers = errors.New("the directory belongs to one of several servers, whose peers rely on its log: " +
-	"start the server to recover it from the other replicas, or restore a backup if they are lost")
+	"start the server, which sets the journal aside and recovers from the other replicas")
 
 // UnwrapRecord returns the store records in a WAL record of a single server, whose log entries are
 // never overwritten. It fails if the record shows that the cluster has other servers.
 func UnwrapRecord(record []byte) (records [][]byte, err error) {
-	switch kind, body := splitKind(record); kind {
-	case recMembership:
+	if kind, body := splitKind(record); kind == recMembership {
 		var r walRecord
 		if _, err := decodeMessage(body, &r); err != nil {
 			return nil, err
@@ -25,7 +24,14 @@ func UnwrapRecord(record []byte) (records [][]byte, err error) {
 		if r.Membership != nil && len(r.Membership.Servers) > 1 {
 			return nil, errHasPeers
 		}
-	case recEntry:
+	}
+	return UnwrapAnyRecord(record)
+}
+
+// UnwrapAnyRecord is like UnwrapRecord for the WAL of any server. The records can include writes that
+// were never committed.
+func UnwrapAnyRecord(record []byte) (records [][]byte, err error) {
+	if kind, body := splitKind(record); kind == recEntry {
 		_, encoded := splitKind(body)
 		entry := new(pb.Entry)
 		if err := proto.Unmarshal(encoded, entry); err != nil {

@@ -570,7 +570,7 @@ func TestDivergence_WaitsForOperatorWithoutConsistentReplica(t *testing.T) {
 		sim.advance(30_000)
 		sim.nodes[2].requireKeyCounts("k", 0, 0)
 		server, _ := sim.nodes[2].engine.Status().Server(sim.nodes[1].name)
-		if !server.AwaitsOperator || !strings.Contains(sim.log.String(), "accept-data-loss") {
+		if !server.AwaitsOperator || !strings.Contains(sim.log.String(), "without an operator") {
 			t.Errorf("status = %+v, want a request for the operator there and in the log", server)
 		}
 

@@ -11,11 +11,29 @@ import (
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/membership"
 	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/routing"
+	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 )
 
 // ErrNotBootstrapped means that the server knows of no cluster.
 var ErrNotBootstrapped = errors.New("this server belongs to no cluster yet; " +
 	"check cluster.join, or run \"coatcheck cluster bootstrap\" for a new cluster")
+
+var (
+	errStarting    = command.Unavailablef("the server is starting")
+	errQuarantined = errors.New("the servers have set corrupt journals aside, which may be the only copies of the data; " +
+		"keep them, and see coatcheck members")
+)
+
+// CheckStarted returns an error wrapping command.ErrUnavailable until Start has been called. Before
+// that, the Engine does not know whether it belongs to a cluster.
+func (e *Engine) CheckStarted() error {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if !e.started {
+		return errStarting
+	}
+	return nil
+}
 
 // CheckCaughtUp returns an error until the replicas that belong on this server have caught up and
 // vote. It ignores the groups for which available is false. After its first complete success it
@@ -23,7 +41,12 @@ var ErrNotBootstrapped = errors.New("this server belongs to no cluster yet; " +
 func (e *Engine) CheckCaughtUp(available func(group int) bool) error {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	if !e.members.Exists() {
+	switch {
+	case !e.started:
+		return errStarting
+	case !e.members.Exists() && !e.hasStandaloneData() && e.knowsOfQuarantine():
+		return errQuarantined
+	case !e.members.Exists():
 		return ErrNotBootstrapped
 	}
 	lagging := e.countGroups(func(g *group) bool { return available(g.index) && g.isCatchingUp() })
@@ -116,12 +139,16 @@ type ServerStatus struct {
 	SinceContact time.Duration `cbor:"5,keyasint,omitempty"`
 	// Ineligible means that it is draining or on probation, so it should not lead.
 	Ineligible bool `cbor:"6,keyasint,omitempty"`
-	// AwaitsOperator means that it was elected in groups whose reachable replicas have all diverged.
+	// AwaitsOperator means that Engine.AcceptDataLoss would resume groups from its replicas.
 	AwaitsOperator bool `cbor:"7,keyasint,omitempty"`
 
 	Leaders int `cbor:"8,keyasint,omitempty"`  // groups that it leads
 	Voters  int `cbor:"9,keyasint,omitempty"`  // groups in which it votes
 	Lagging int `cbor:"10,keyasint,omitempty"` // its replicas that are not known to be healthy
+
+	HasQuarantine     bool          `cbor:"11,keyasint,omitempty"` // see Engine.MarkQuarantined
+	HasStandaloneData bool          `cbor:"12,keyasint,omitempty"` // it can seed a new cluster
+	FsyncLatency      time.Duration `cbor:"13,keyasint,omitempty"` // see Config.FsyncLatency
 }
 
 // Status is one server's view of the cluster. It is sent to agents.
@@ -137,6 +164,8 @@ type Status struct {
 	Rebalancing int `cbor:"6,keyasint,omitempty"`
 	// CriticalZone is the result of membership.Membership.CriticalZone.
 	CriticalZone string `cbor:"7,keyasint,omitempty"`
+	// Leaderless lists the groups of which this server has seen no leader for some seconds.
+	Leaderless []LeaderlessGroup `cbor:"8,keyasint,omitempty"`
 }
 
 // Server returns the status of the named server.
@@ -176,6 +205,11 @@ func (e *Engine) Status() Status {
 		s.CriticalZone = e.members.CriticalZone(e.placement)
 		s.UnderReplicated = e.countGroups((*group).isUnderReplicated)
 		s.Rebalancing = e.countGroups((*group).isRebalancing)
+		for _, g := range e.allGroups() {
+			if _, hasReported := g.reportOf(e.id); hasReported {
+				s.Leaderless = append(s.Leaderless, g.describeLeaderless())
+			}
+		}
 	}
 	return s
 }
@@ -185,6 +219,8 @@ func (e *Engine) serverStatus(id uint64) ServerStatus {
 	s := ServerStatus{
 		Name: e.nameOf(id), Zone: header.Zone, State: ServerNonMember, Alive: e.isReachable(id),
 		Ineligible: header.Flags&flagIneligible != 0, AwaitsOperator: header.Flags&flagAwaitsOperator != 0,
+		HasQuarantine: header.Flags&flagHasQuarantine != 0, HasStandaloneData: header.Flags&flagHasStandaloneData != 0,
+		FsyncLatency: time.Duration(header.FsyncMillis) * time.Millisecond,
 	}
 	if id != e.id {
 		s.SinceContact = -1

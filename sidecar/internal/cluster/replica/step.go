@@ -126,6 +126,8 @@ func (g *group) admit(m *envelope) bool {
 	case pb.MsgVote, pb.MsgPreVote:
 		return g.mayVote(m)
 	case pb.MsgTimeoutNow:
+		g.leadershipOffer.from = m.GetFrom()
+		g.leadershipOffer.term = m.GetTerm()
 		return !g.isDiverged()
 	case pb.MsgSnap: // carries no data; the replica pulls the snapshot
 		g.catchUp = catchUpFromSnapshot

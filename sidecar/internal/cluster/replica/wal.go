@@ -60,7 +60,7 @@ type persistedReplica struct {
 	store      storeStatus
 	hardState  *pb.HardState
 	entries    []*pb.Entry
-	corruption error // non-nil if the log is unusable
+	corruption error // non-nil if the log has a gap
 }
 
 // Restore replays a WAL record. Pass all records, in order, before calling Start. It returns an
@@ -161,14 +161,16 @@ func (g *group) restoreReplica(replica *persistedReplica) error {
 		g.clearShards() // the WAL may still have their contents
 		return nil
 	case replica.corruption != nil:
-		g.removeReplica()
-		return replica.corruption
+		// It may be the last copy, so it keeps the entries before the gap. It has acknowledged later
+		// ones, so it must not vote under its ID. A leader adds the new ID as a learner.
+		replica.id = membership.ReplicaID(g.engine.id, g.engine.cfg.Random.Uint64())
+		replica.store = storeStatus{State: storeDiverged}
 	}
 	if err := g.openReplica(replica.id, replica.toStorage(), replica.store); err != nil {
 		return err
 	}
 	g.mayVoteAtTick = electionTicks + 2
-	return nil
+	return replica.corruption
 }
 
 func (replica *persistedReplica) toStorage() *storage {

@@ -46,7 +46,8 @@ type Config struct {
 	// fsutil.ReadSecret.
 	SecretFile string
 
-	TLSCert, TLSKey, TLSCA string // PEM files; set all three, or none to derive them from the secret
+	TLSCert, TLSKey, TLSCA string  // PEM files; set all three, or none to derive them from the secret
+	TLSMode                TLSMode // applies if TLSCert is set
 
 	// MaxFrame is the maximum request or response size in bytes. A connection uses the lower of its
 	// two nodes' limits.

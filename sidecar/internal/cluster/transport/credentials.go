@@ -25,6 +25,17 @@ const protocol = "coatcheck-peer/7"
 // scheme is used in the URI SAN of node certificates: coatcheck://CLUSTER/NODE.
 const scheme = "coatcheck"
 
+// TLSMode is a step from certificates that are derived from the secret to those of a CA. Nodes at
+// adjacent steps accept each other.
+type TLSMode uint8
+
+// The steps, last one first.
+const (
+	TLSRequire TLSMode = iota // present and accept only certificates of the CA
+	TLSPresent                // present the CA's certificate, and accept both kinds
+	TLSAccept                 // present the derived certificate, and accept both kinds
+)
+
 // credentials holds the local certificate, the trusted CAs and the secrets. It is immutable once
 // loaded.
 type credentials struct {
@@ -33,7 +44,7 @@ type credentials struct {
 	node      string // node name in cert
 	cert      tls.Certificate
 	roots     *x509.CertPool
-	fromFiles bool // cert and roots were not derived from the secrets
+	fromFiles bool // cert was not derived from the secrets
 }
 
 // loadCredentials reads the secrets, then loads or derives the certificates.
@@ -43,11 +54,21 @@ func (cfg *Config) loadCredentials() (*credentials, error) {
 		return nil, err
 	}
 	cr := &credentials{cluster: cfg.ID, secrets: secrets, roots: x509.NewCertPool(), fromFiles: cfg.TLSCert != ""}
-	if cr.fromFiles {
-		return cr, cr.loadCertificates(cfg)
+	if !cr.fromFiles {
+		cr.node = cmp.Or(cfg.Name, defaultNodeName())
+		return cr, cr.deriveCertificates()
 	}
-	cr.node = cmp.Or(cfg.Name, defaultNodeName())
-	return cr, cr.deriveCertificates()
+	if err := cr.loadCertificates(cfg); err != nil || cfg.TLSMode == TLSRequire {
+		return cr, err
+	}
+	issued := cr.cert
+	if err := cr.deriveCertificates(); err != nil {
+		return nil, err
+	}
+	if cr.fromFiles = cfg.TLSMode == TLSPresent; cr.fromFiles {
+		cr.cert = issued
+	}
+	return cr, nil
 }
 
 // deriveCertificates trusts the CA derived from each secret and issues the local certificate from
@@ -197,5 +218,9 @@ func (cr *credentials) authenticate(c tls.ConnectionState) (node string, err err
 	if c.NegotiatedProtocol != protocol {
 		return "", fmt.Errorf("peer does not support protocol %s", protocol)
 	}
-	return cr.verifyChain(c.PeerCertificates)
+	node, err = cr.verifyChain(c.PeerCertificates)
+	if _, isUntrusted := errors.AsType[x509.UnknownAuthorityError](err); isUntrusted {
+		err = fmt.Errorf("%w; compare cluster.tls_ca, or use cluster.tls_mode to introduce certificates", err)
+	}
+	return node, err
 }

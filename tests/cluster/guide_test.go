@@ -1,0 +1,139 @@
+package cluster
+
+import (
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/coatcheck/coatcheck/tests/internal/harness"
+	"github.com/coatcheck/coatcheck/tools/dev/check"
+)
+
+// guideBlocks returns the fenced code blocks of a section of the cluster guide.
+func guideBlocks(t *testing.T, heading string, want int) (blocks []string) {
+	t.Helper()
+	guide, err := os.ReadFile(filepath.Join(harness.Root, "docs/guides/cluster.md"))
+	harness.Must(t, err)
+	_, section, _ := strings.Cut(string(guide), "\n## "+heading+"\n")
+	section, _, _ = strings.Cut(section, "\n## ")
+	for _, match := range regexp.MustCompile("(?s)```\\w*\n(.*?)```").FindAllStringSubmatch(section, -1) {
+		blocks = append(blocks, match[1])
+	}
+	if len(blocks) != want {
+		t.Fatalf("section %q has %d code blocks, want %d", heading, len(blocks), want)
+	}
+	return blocks
+}
+
+// guideHost is a host on which the package has been installed. Its paths and addresses are those of
+// a node, and a shell function stands in for systemd.
+type guideHost struct {
+	*node
+	localize *strings.Replacer
+}
+
+func newGuideHost(t *testing.T, n *node, name string) *guideHost {
+	n.name = name
+	h := &guideHost{node: n, localize: strings.NewReplacer(
+		"/etc/coatcheck", n.Dir, "/var/lib/coatcheck", n.dataDir(), "127.0.0.1:", n.address+":", "10.0.0.", n.cluster.subnet+".",
+		"chown coatcheck", fmt.Sprint("chown ", os.Getuid()), `socket_group = "coatcheck-clients"`, "",
+	)}
+	packaged, err := exec.Command(filepath.Join(harness.Root, "tools/packaging/config.sh")).Output()
+	harness.Must(t, err)
+	harness.Must(t, os.WriteFile(h.Path("coatcheck.toml"), []byte(h.localize.Replace(string(packaged))), 0o644))
+	h.serve()
+	h.Env = []string{"COATCHECK_CLUSTER_NAME=" + name} // the default is the hostname, which the nodes share
+	return h
+}
+
+// serve starts the daemon without waiting for it, like a reload of the unit.
+func (h *guideHost) serve() {
+	cmd := exec.Command(harness.Binary, "serve", "--config", h.Path("coatcheck.toml"), "--socket", h.Socket())
+	cmd.Env = append(harness.Environment(), h.Env...)
+	h.Process = harness.StartProcess(h.cluster.t, h.Path("daemon.log"), cmd)
+}
+
+// follow runs commands of the guide, and returns their output.
+func (h *guideHost) follow(commands string) string {
+	t := h.cluster.t
+	t.Helper()
+	systemctl := fmt.Sprintf(`systemctl() { test "$*" = "reload coatcheck"; coatcheck check-config %q; echo reloading; }`,
+		h.Path("coatcheck.toml"))
+	cmd := exec.Command("bash", "-ec", systemctl+"\n"+h.localize.Replace(commands))
+	cmd.Dir = h.Dir
+	cmd.Env = append(harness.Environment(), "COATCHECK_SOCKET="+h.Socket(), "PATH="+filepath.Dir(harness.Binary)+":"+os.Getenv("PATH"))
+	output, err := cmd.CombinedOutput()
+	if err != nil {
+		t.Fatalf("%s: %v\n%s\n%s", h, err, commands, output)
+	}
+	if strings.Contains(string(output), "reloading") {
+		h.mustStop()
+		h.serve()
+	}
+	return string(output)
+}
+
+func (h *guideHost) copyFrom(other *guideHost, names ...string) {
+	for _, name := range names {
+		if h != other {
+			h.follow(fmt.Sprintf("cp -p %q .", other.Path(name)))
+		}
+	}
+}
+
+func TestGuide_SetsUpClusterAndCertificatesOnPackagedConfiguration(t *testing.T) {
+	check.Slow(t)
+	t.Parallel()
+	check.RequireProgram(t, "openssl")
+	cl := newCluster(t, config{agents: 1})
+	var hosts []*guideHost
+	for i, n := range cl.nodes {
+		hosts = append(hosts, newGuideHost(t, n, fmt.Sprint("web", i+1)))
+		n.callWithRetry("server.status")
+	}
+	first, agent := hosts[0], hosts[3]
+
+	steps := guideBlocks(t, "Three servers", 4)
+	first.follow(steps[0])
+	for i, h := range hosts[:3] {
+		h.copyFrom(first, "cluster.secret")
+		h.follow(strings.Replace(steps[1], "address=10.0.0.1", fmt.Sprint("address=10.0.0.", i+1), 1))
+	}
+	for line := range strings.Lines(steps[2]) {
+		if command, ok := strings.CutPrefix(line, "$ "); ok {
+			hosts[2].follow(command) // it has only just been started
+		}
+	}
+	if got := first.follow(steps[3]); !strings.Contains(got, "ready") {
+		t.Errorf("the health check returned %q", got)
+	}
+	agent.copyFrom(first, "cluster.secret")
+	agent.follow(guideBlocks(t, "Servers plus agents", 1)[0])
+	agent.callWithRetry("kv.set", "key", "k", "value", "v")
+
+	steps = guideBlocks(t, "Certificates", 4)
+	first.follow(steps[0])
+	for _, h := range hosts {
+		first.follow(strings.ReplaceAll(steps[1], "web1", h.name))
+		h.copyFrom(first, "ca.pem", h.name+".pem", h.name+"-key.pem")
+	}
+	for _, commands := range []string{steps[2], steps[3], strings.ReplaceAll(steps[3], "present", "require")} {
+		for _, h := range hosts {
+			h.follow(strings.ReplaceAll(commands, "web1", h.name))
+			// The nodes that have taken the step work with those that have not.
+			h.callWithRetry("kv.get", "key", "k")
+			agent.awaitCLI("0 leaderless, 0 under-replicated", "members")
+		}
+	}
+	for _, h := range hosts {
+		if strings.Contains(h.Log(), "certificate signed by unknown authority") {
+			t.Errorf("%s rejected a peer:\n%s", h, h.Tail())
+		}
+	}
+	agent.follow(`sed -i '/^tls_/d' /etc/coatcheck/coatcheck.toml; systemctl reload coatcheck`)
+	agent.AwaitLog("use cluster.tls_mode to introduce certificates")
+}

@@ -82,7 +82,7 @@ func NewExecutor(cfg ExecutorConfig) *Executor {
 		call: cfg.Call, runtime: cfg.Runtime, serverName: formatID, metrics: newMetrics(cfg.Host.Metrics),
 	}
 	ex.attempts.sender = cfg.Sender
-	ex.attempts.fence = cfg.Runtime.Uptime() // abandons the attempts of this node's previous process
+	ex.attempts.fence = cfg.Runtime.Uptime() + 1 // abandons the attempts of this node's previous process
 	return ex
 }
 

@@ -6,11 +6,24 @@ import (
 	"testing"
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
+	"github.com/coatcheck/coatcheck/tools/dev/check"
 )
 
 func withRequestID[C command.Command](c C, seq uint64) C {
 	c.Head().RequestID = command.RequestID{Client: 7, Seq: seq}
 	return c
+}
+
+// executeOnLeader bypasses the Executor, which would assign a request ID of its own.
+func (sim *simulation) executeOnLeader(c command.Command) {
+	sim.t.Helper()
+	sim.advanceUntil("group 0 has a leader", func() bool {
+		leader, _ := sim.leaderOf(0)
+		return leader != nil
+	})
+	leader, _ := sim.leaderOf(0)
+	_, _, err := leader.engine.Execute(c)
+	check.Must(sim.t, err)
 }
 
 func incr(key []byte) *command.Incr {
@@ -43,13 +56,13 @@ func TestRequestID_RetryReturnsFirstResponse(t *testing.T) {
 			sim.awaitConvergence()
 			key := keysInGroup(0, 1)[0]
 			leader, others := sim.leaderOf(0)
-			sim.mustExecute(leader, withRequestID(incr(key), 1))
+			sim.executeOnLeader(withRequestID(incr(key), 1))
 			sim.awaitConvergence()
 			between(sim, leader, others)
 			sim.advance(3000)
 			for seq := range int64(2) {
 				c := withRequestID(incr(key), uint64(seq+1))
-				sim.mustExecute(others[0], c)
+				sim.executeOnLeader(c)
 				if c.Response.Number != seq+1 {
 					t.Errorf("request %d returned %d", seq+1, c.Response.Number)
 				}
@@ -64,7 +77,7 @@ func TestRequestID_SupersededRequestIsNotExecuted(t *testing.T) {
 	node := sim.nodes[0]
 	keys := keysInGroup(0, 2)
 	key := keys[0]
-	sim.mustExecute(node, withRequestID(incr(keys[1]), 2))
+	sim.executeOnLeader(withRequestID(incr(keys[1]), 2))
 	_, _, err := node.engine.Execute(withRequestID(setnx(key, 1), 1))
 	if !errors.Is(err, command.ErrOutcomeUnknown) {
 		t.Errorf("attempt of a superseded request: error = %v, want ErrOutcomeUnknown", err)
@@ -80,7 +93,7 @@ func TestRequestID_DeduplicatesBatchPerGroup(t *testing.T) {
 		for group := range size {
 			batch.Commands = append(batch.Commands, incr(keysInGroup(group, 1)[0]))
 		}
-		sim.mustExecute(sim.nodes[0], withRequestID(batch, 1))
+		sim.executeOnLeader(withRequestID(batch, 1))
 		for group, c := range batch.Commands {
 			if n := c.(*command.Incr).Response.Number; n != 1 {
 				t.Errorf("counter in group %d = %d, want 1", group, n)

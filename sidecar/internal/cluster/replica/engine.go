@@ -90,6 +90,7 @@ type failpoints struct {
 	trustWallClock   bool  // lead after a restart without asking the voters for the time
 	extraLeaseMillis int64 // extend leases beyond the safe duration
 
+	ignoreRequestIDs    bool // execute every retry
 	unorderedAttempts   bool // execute forwarded commands however late they arrive
 	resumeAfterTransfer bool // stay in the term of a leadership transfer
 	leadWhenDiverged    bool // make a diverged store authoritative without an operator
@@ -101,6 +102,7 @@ type failpoints struct {
 	voteWithReadLeases     bool // vote after stepping down, before read leases expire
 
 	// The following are safe; they only make rare paths common.
+	sizeShift      int    // divide the sizes of packets and snapshot chunks by this power of two
 	compactEagerly bool   // force lagging followers to install a snapshot
 	stall          func() // called before and after the store applies a command
 }

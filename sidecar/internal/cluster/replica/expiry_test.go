@@ -15,7 +15,7 @@ import (
 // Keys of simulation.eventCounts other than fault names.
 const (
 	eventEviction         = "(sweeps after an eviction)"
-	eventResolvedRetry    = "(retries resolved by request ID)"
+	eventAbandonedAttempt = "(attempts without a response)"
 	eventMembershipChange = "(membership changes)"
 	eventRenewal          = "(renewals)"
 	eventComparison       = "(replica comparisons)"
@@ -46,6 +46,9 @@ func (node *simNode) sweep() {
 // and reads the store by its local clock for the status page.
 func (node *simNode) runHousekeeping() {
 	node.sim.sweep(node)
+	if node.sim.random.Int64N(node.sim.pace) != 0 {
+		return
+	}
 	ops := []command.Op{command.OpListOldestLocks, command.OpListHeldLocks, command.OpListKeyspaces}
 	for _, op := range ops {
 		node.store.Apply(commandtest.New(op, commandtest.Args{"Now": node.clock(), "Limit": 1000}))

@@ -122,7 +122,8 @@ func (g *group) openReplica(id uint64, log *storage, status storeStatus) error {
 func (g *group) startRaft() error {
 	node, err := raft.NewRawNode(&raft.Config{
 		ID: g.replicaID, ElectionTick: electionTicks, HeartbeatTick: 1, Storage: g.log, Applied: g.log.applied,
-		AsyncStorageWrites: true, MaxSizePerMsg: maxPacketBytes, MaxInflightMsgs: 256,
+		AsyncStorageWrites: true, MaxSizePerMsg: maxPacketBytes >> g.engine.cfg.failpoints.sizeShift,
+		MaxInflightMsgs: 256,
 		// With less, a follower would be sent nothing after a large entry, and fall behind the compaction.
 		MaxInflightBytes:         uint64(g.engine.cfg.MaxEntryBytes + maxPacketBytes),
 		MaxCommittedSizePerReady: 16 << 20, CheckQuorum: true, PreVote: true,

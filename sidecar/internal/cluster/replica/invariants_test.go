@@ -11,8 +11,6 @@ import (
 // the servers. It runs on every tick of every simulation. The workloads and replicaChecker assert
 // those that concern responses and data.
 type invariantChecker struct {
-	violations []string
-
 	memberships   map[membershipKey]membership.Membership
 	latestVersion uint64
 	replicas      map[uint64]replicaLife // by replica ID
@@ -31,16 +29,7 @@ type replicaLife struct {
 
 func (c *invariantChecker) failf(node *simNode, format string, args ...any) {
 	violation := fmt.Sprintf("%d: node %d: ", node.sim.now, node.index) + fmt.Sprintf(format, args...)
-	c.violations = append(c.violations, violation)
-	if node.sim.failpoints.isSafe() {
-		node.sim.t.Fatalf("%s\n%s", violation, node.sim.logTail())
-	}
-}
-
-func (f failpoints) isSafe() bool {
-	return !f.skipQuorumWait && !f.ignoreDivergence && !f.trustWallClock && f.extraLeaseMillis == 0 &&
-		!f.transferWithReadLeases && !f.voteWithReadLeases && !f.resumeAfterTransfer && !f.leadWhenDiverged && !f.discardEarly &&
-		!f.unorderedAttempts
+	node.sim.schedule(0, func() { node.sim.t.Fatalf("%s\n%s", violation, node.sim.logTail()) }) // outside the event loop
 }
 
 func (c *invariantChecker) checkServer(node *simNode) {

@@ -106,7 +106,7 @@ func (e *Engine) applyCommand(
 	c command.Command, properties command.Properties, groups []*group,
 ) (r command.Result, err error) {
 	batch, isBatch := c.(*command.Batch)
-	hasID := !c.Head().RequestID.IsZero()
+	hasID := !c.Head().RequestID.IsZero() && !e.cfg.failpoints.ignoreRequestIDs
 	switch {
 	case properties.Atomic && len(groups) > 1:
 		return r, command.ErrCrossGroup

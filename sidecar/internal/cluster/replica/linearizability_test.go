@@ -89,7 +89,7 @@ func (rw *registerWorkload) runClient(node *simNode, client int, seen string) {
 	}
 	rw.events++
 	called := rw.events
-	node.sendExactlyOnce(cmd, uint64(client), uint64(called), func(r command.Result, err error) {
+	node.sendRequest(cmd, func(r command.Result, err error) {
 		rw.events++
 		reply := registerReply{applied: r.Applied, value: commandtest.Value(cmd)}
 		returned := rw.events

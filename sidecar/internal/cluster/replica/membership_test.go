@@ -27,7 +27,7 @@ func (node *simNode) requireKeyCounts(prefix string, created, existing int) {
 		c := &command.Set{
 			Header: command.ForKey(simKeyspace, fmt.Append(nil, prefix, n)), If: command.IfAbsent,
 		}
-		node.sendWithRetry(c, 10, func(r command.Result, err error) {
+		node.sendWithRetry(c, 300, func(r command.Result, err error) {
 			if err == nil {
 				got[r.Applied]++
 			}

@@ -151,7 +151,7 @@ func (e *Engine) enqueueChunk(to uint64, m *item) {
 // preparePacket makes a packet due for a server, first sending the current one if it is full.
 func (e *Engine) preparePacket(to uint64) *peer {
 	p := e.peer(to)
-	if len(p.outbox) > maxPacketBytes && !e.sendsBlocked {
+	if len(p.outbox) > maxPacketBytes>>e.cfg.failpoints.sizeShift && !e.sendsBlocked {
 		e.sendPacket(p)
 	}
 	p.due = true

@@ -170,7 +170,7 @@ func (w *cacheWorkload) runReader(node *simNode) {
 			end(registerReply{value: value})
 		}
 	})
-	w.sim.schedule(1+w.sim.random.Int64N(80), func() { w.runReader(node) })
+	w.sim.schedule(1+w.sim.random.Int64N(70+10*w.sim.pace), func() { w.runReader(node) })
 }
 
 func (w *cacheWorkload) runWriter(clients []*simNode, register int) {
@@ -242,7 +242,7 @@ func newCacheFixture(t *testing.T, agents int, options ...func(*simulation)) *ca
 	}
 	f.awaitConvergence()
 	f.advance(3000)
-	f.leader, _ = f.nodes[0].route(&command.Get{Header: command.ForKey(cachedKeyspace, f.key)})
+	f.leader, _ = f.leaderOf(membership.GroupOfKey(f.key))
 	f.write("old")
 	f.warmUp()
 	return f

@@ -4,6 +4,7 @@ import (
 	"flag"
 	"fmt"
 	"os"
+	"runtime/debug"
 	"slices"
 	"strconv"
 	"strings"
@@ -108,6 +109,17 @@ var simFaults = []fault{
 		sim.isolate(sim.randomServer().index)
 		return func() { clear(sim.blockedLinks) }
 	}},
+	{"link stall", (*simulation).stallLink},
+	{"slow link", func(sim *simulation) func() {
+		node := sim.randomNode()
+		node.bandwidth = 20 + 400*sim.random.Float64()
+		return func() { node.bandwidth = simBandwidth }
+	}},
+	{"large values", (*simulation).writeLargeValues},
+	{"large rename", (*simulation).renameLargeHash},
+	{"pause during transfer", (*simulation).pauseDuringTransfer},
+	{"crash during resync", alone((*simulation).crashDuringResync)},
+	{"crash at end of move", alone((*simulation).crashAtEndOfMove)},
 	{"packet loss", func(sim *simulation) func() {
 		sim.lossRate = sim.random.Float64() / 5
 		return func() { sim.lossRate = 0 }
@@ -189,6 +201,28 @@ var simFaults = []fault{
 	}},
 }
 
+// alone injects a fault only into a healthy cluster, so that it can verify the cluster's availability.
+func alone(inject func(*simulation) func()) func(*simulation) func() {
+	return func(sim *simulation) func() {
+		sim.healAll()
+		isHealthy := func() bool {
+			isPaused := func(node *simNode) bool { return sim.now < node.pausedUntil }
+			return sim.now%Tick.Milliseconds() == 0 && !slices.ContainsFunc(sim.nodes, isPaused) && sim.canTolerateDataLoss()
+		}
+		if !sim.advanceUpTo(3000, isHealthy) {
+			return nil
+		}
+		return inject(sim)
+	}
+}
+
+func (sim *simulation) healAll() {
+	for _, heal := range sim.heals {
+		heal()
+	}
+	sim.heals = nil
+}
+
 // injectChange requests a membership change, which may be rejected. The returned function stops the
 // server old, which may be nil, if "coatcheck cluster remove" would have reported success by then.
 func (sim *simulation) injectChange(change membership.Change, old *simNode) (end func()) {
@@ -232,6 +266,18 @@ func (node *simNode) panicInGroup(group int) {
 	e.post(func() { e.groups[group].run(func() { panic("injected by test") }) })
 }
 
+// awaitRequests runs the simulation until no request has been in progress for a while. Stopped
+// workloads may still follow up on their last one.
+func (sim *simulation) awaitRequests() {
+	busyAt := sim.now
+	sim.advanceUntil("all requests have ended", func() bool {
+		if len(sim.tasks) > 0 {
+			busyAt = sim.now
+		}
+		return sim.now-busyAt > 500
+	})
+}
+
 // maxClientNodes limits the nodes that run workloads. Agents are preferred.
 const maxClientNodes = 4
 
@@ -260,8 +306,13 @@ func (sim *simulation) runHistory(ms int64, faults []fault) (violations []string
 	})
 	durability := &durabilityWorkload{wantExists: make(map[string]bool), stopped: &stopped}
 	counters := &counterWorkload{stopped: &stopped}
+	order := &orderWorkload{stopped: &stopped}
 	for _, node := range clients {
-		counters.startClient(node)
+		counters.startClient(node, 1)
+		counters.startClient(node, 3)
+		for i := range 3 {
+			order.runClient(node, fmt.Append(nil, "order", node.index, i), lockFree)
+		}
 		atomicity.runClient(node)
 		durability.runClient(node)
 	}
@@ -270,34 +321,31 @@ func (sim *simulation) runHistory(ms int64, faults []fault) (violations []string
 	sim.stalls = sim.random.IntN(2) == 0
 	sim.maxFlushDelay = []int64{1, 5, 20}[sim.random.IntN(3)]
 	sim.setVerifyInterval(20 * time.Second)
-	var heals []func()
 	for until := sim.now + ms; sim.now < until; {
 		sim.advance(100 + sim.random.Int64N(2500))
 		if sim.random.IntN(3) == 0 {
 			sim.randomServer().disk.snapshot()
 		}
-		if n := len(heals); n > 0 && (n > 1 || sim.random.IntN(2) == 0) {
-			heals[0]()
-			heals = heals[1:]
+		if n := len(sim.heals); n > 0 && (n > 1 || sim.random.IntN(2) == 0) {
+			sim.heals[0]()
+			sim.heals = sim.heals[1:]
 			continue
 		}
 		f := faults[sim.random.IntN(len(faults))]
 		if heal := f.inject(sim); heal != nil {
 			fmt.Fprintf(sim.log, "%d FAULT %s\n", sim.now, f.name)
 			sim.eventCounts[f.name]++
-			heals = append(heals, heal)
+			sim.heals = append(sim.heals, heal)
 		}
 	}
-	for _, heal := range heals {
-		heal()
-	}
+	sim.healAll()
 	sim.advance(3000)
 	stopped = true
 	r.stopped = true
 	caches.stopped = true
 	sim.stalls = false
 	sim.setVerifyInterval(0)
-	sim.advance(10_000)
+	sim.awaitRequests()
 	for _, next := range []func(){sim.restartAll, func() {}} {
 		// Check before and after recovery from disk.
 		sim.awaitConvergence()
@@ -307,11 +355,12 @@ func (sim *simulation) runHistory(ms int64, faults []fault) (violations []string
 		}
 		next()
 	}
-	violations = slices.Concat(violations, r.verify(), caches.verify(), atomicity.violations, counters.violations, expiryViolations())
+	violations = slices.Concat(violations, r.verify(), caches.verify(), atomicity.violations, counters.violations,
+		order.violations, expiryViolations())
 	final := make([]int, len(keys))
 	for i, k := range keys {
 		open := &command.SessionOpen{Header: command.ForKey(simKeyspace, []byte(k.name))}
-		sim.randomNode().sendWithRetry(open, 50,
+		sim.randomNode().sendWithRetry(open, 1500,
 			func(_ command.Result, err error) {
 				if err != nil {
 					violations = append(violations, fmt.Sprintf("%s cannot be read: %v", k.name, err))
@@ -319,7 +368,7 @@ func (sim *simulation) runHistory(ms int64, faults []fault) (violations []string
 				final[i], _ = strconv.Atoi(string(open.Response.Value))
 			})
 	}
-	sim.advance(5000)
+	sim.awaitRequests()
 	attempts := 0
 	for i, k := range keys {
 		attempts += len(k.attempts)
@@ -335,40 +384,105 @@ func (sim *simulation) runHistory(ms int64, faults []fault) (violations []string
 			violations = append(violations, "a server logged: "+message)
 		}
 	}
-	return append(violations, sim.invariants.violations...)
+	return violations
 }
 
 var (
 	seeds     = flag.Int("seeds", 5, "number of histories to simulate")
 	pace      = flag.Int64("pace", 1, "slow the workloads by this factor, to simulate more faults per CPU second")
+	allFaults = flag.Bool("all-faults", false, "look for each injected bug with all faults, not only the most suitable")
 	firstSeed = flag.Uint64("seed", 1, "seed of the first history")
 )
+
+// Histories scale the size limits down, so that their large values stay cheap.
+const (
+	simSizeShift     = 5
+	simMaxEntryBytes = 32 << 10
+	simMaxFrame      = 3*simMaxEntryBytes + 4<<20>>simSizeShift // as the daemon derives it
+)
+
+// newHistory returns a converged cluster with two agents, whose shape depends on the seed.
+func newHistory(t testing.TB, seed uint64, servers int, option func(*simulation)) *simulation {
+	sim := newSimulation(t, seed, servers, func(sim *simulation) {
+		sim.failpoints.compactEagerly = seed%2 == 0
+		sim.failpoints.sizeShift = simSizeShift
+		sim.maxEntryBytes = simMaxEntryBytes
+		sim.maxFrame = simMaxFrame
+		sim.zones = 1 + int(seed/3%3)
+		if servers == 5 && seed%4 == 3 {
+			sim.replicas = 5
+		}
+	}, option)
+	sim.addAgent()
+	sim.addAgent()
+	sim.awaitConvergence()
+	return sim
+}
 
 func TestSimulation_PreservesAcknowledgedWrites(t *testing.T) {
 	counts := make(map[string]int)
 	defer func() { t.Log(counts) }()
+	defer debug.SetGCPercent(debug.SetGCPercent(400))
 	for seed := *firstSeed; seed < *firstSeed+uint64(*seeds); seed++ {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			sim := newSimulation(t, seed, 3+int(seed%3), func(sim *simulation) {
+			sim := newHistory(t, seed, 3+int(seed%3), func(sim *simulation) {
 				sim.eventCounts = counts
 				sim.pace = *pace
-				sim.failpoints.compactEagerly = seed%2 == 0
-				sim.zones = 1 + int(seed/3%3)
-				if seed%12 == 11 { // five servers
-					sim.replicas = 5
-				}
 			})
-			sim.addAgent()
-			sim.addAgent()
-			sim.awaitConvergence()
+			if path := os.Getenv("SIM_LOG"); path != "" {
+				defer func() { check.Must(t, os.WriteFile(path, []byte(sim.log.String()), 0o644)) }()
+			}
 			if violations := sim.runHistory(30_000, simFaults); len(violations) > 0 {
 				t.Errorf("%s\n%s", strings.Join(violations[:min(5, len(violations))], "\n"), sim.logTail())
-				if path := os.Getenv("SIM_LOG"); path != "" {
-					os.WriteFile(path, []byte(sim.log.String()), 0o644)
-				}
 			}
 		})
 	}
+}
+
+func TestSimulation_IsDeterministic(t *testing.T) {
+	var traces [2]string
+	for i := range traces {
+		t.Run(fmt.Sprint(i), func(t *testing.T) {
+			sim := newHistory(t, *firstSeed, 3, func(sim *simulation) { sim.pace = 10 })
+			sim.runHistory(20_000, simFaults)
+			traces[i] = fmt.Sprint(sim.now, sim.lastEventSeq, sim.packets, sim.random.Uint64(), sim.eventCounts)
+		})
+	}
+	if traces[0] != traces[1] {
+		t.Errorf("two runs of one seed differ:\n%s\n%s", traces[0], traces[1])
+	}
+}
+
+// expectedFailure turns the fatal error of a history into a panic with its message.
+type expectedFailure struct{ testing.TB }
+
+type failureMessage string
+
+func (expectedFailure) Fatalf(format string, args ...any) {
+	panic(failureMessage(fmt.Sprintf(format, args...)))
+}
+
+// findViolation returns the first violation in a history, or "". A server's warning about data loss
+// does not count: the damage itself must be found.
+func findViolation(t *testing.T, seed uint64, inject func(*simulation), faults []fault) (violation string) {
+	defer func() {
+		r := recover()
+		if message, ok := r.(failureMessage); ok {
+			violation = string(message)
+		} else if r != nil {
+			panic(r)
+		}
+	}()
+	sim := newHistory(expectedFailure{t}, seed, 3, func(sim *simulation) {
+		sim.pace = 4
+		inject(sim)
+	})
+	for _, violation := range sim.runHistory(30_000, faults) {
+		if !strings.HasSuffix(violation, "may be lost") {
+			return violation
+		}
+	}
+	return ""
 }
 
 // A passing simulation means something only if it fails for known bugs.
@@ -381,23 +495,68 @@ func TestSimulation_DetectsInjectedBugs(t *testing.T) {
 		"response before commit":                  {func(sim *simulation) { sim.failpoints.skipQuorumWait = true }, ""},
 		"uncommitted writes kept after step-down": {func(sim *simulation) { sim.failpoints.ignoreDivergence = true }, "isolate"},
 		"lease too long":                          {func(sim *simulation) { sim.failpoints.extraLeaseMillis = 5000 }, "isolate"},
-		"retry executed twice":                    {func(sim *simulation) { sim.retryWithNewID = true }, "one-way link failure"},
+		"retry executed twice":                    {func(sim *simulation) { sim.failpoints.ignoreRequestIDs = true }, "one-way link failure"},
 		"response before invalidation":            {func(sim *simulation) { sim.failpoints.skipInvalidationWait = true }, "link failure"},
 		"transfer with read leases":               {func(sim *simulation) { sim.failpoints.transferWithReadLeases = true }, "leadership transfer"},
 		"wall clock trusted after restart":        {func(sim *simulation) { sim.failpoints.trustWallClock = true }, "clock step"},
+		"unordered attempts":                      {func(sim *simulation) { sim.failpoints.unorderedAttempts = true }, "link stall"},
+		"unbounded entries":                       {func(sim *simulation) { sim.failpoints.unboundedEntries = true }, "large rename"},
+		"acknowledgment before sync":              {func(sim *simulation) { sim.skipsSync = true }, "power failure"},
+		"diverged replica leads":                  {func(sim *simulation) { sim.failpoints.leadWhenDiverged = true }, "crash during resync"},
+		"lease resumed after transfer":            {func(sim *simulation) { sim.failpoints.resumeAfterTransfer = true }, "pause during transfer"},
+		"failed replica discarded":                {func(sim *simulation) { sim.failpoints.discardEarly = true }, "panic"},
+		"removed replica discarded early":         {func(sim *simulation) { sim.failpoints.discardEarly = true }, "crash at end of move"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			faults := slices.DeleteFunc(slices.Clone(simFaults), func(f fault) bool { return bug.fault != "" && f.name != bug.fault })
-			for seed := range uint64(50) {
-				sim := newSimulation(t, seed, 3, bug.inject)
-				sim.awaitConvergence()
-				if violations := sim.runHistory(30_000, faults); len(violations) > 0 {
-					t.Logf("seed %d: %.300s", seed, violations[0])
-					return
+			faults := slices.DeleteFunc(slices.Clone(simFaults), func(f fault) bool {
+				return !*allFaults && bug.fault != "" && f.name != bug.fault
+			})
+			for seed := *firstSeed; seed < *firstSeed+uint64(max(50, *seeds)); seed++ {
+				violation := findViolation(t, seed, bug.inject, faults)
+				if violation == "" {
+					continue
 				}
+				t.Logf("seed %d: %.200s", seed, violation)
+				if violation := findViolation(t, seed, func(*simulation) {}, faults); violation != "" {
+					t.Errorf("the seed also fails without the bug: %s", violation)
+				}
+				return
 			}
-			t.Error("bug was not detected in 50 histories")
+			t.Error("no history detected the bug")
 		})
+	}
+}
+
+// The requests are sent to a leader that has just fallen silent.
+func TestFailover_StallsRequestsBriefly(t *testing.T) {
+	for name, fail := range map[string]func(*simNode){
+		"paused": func(node *simNode) { node.pausedUntil = node.sim.now + 10_000 },
+		"cut off": func(node *simNode) {
+			for _, other := range node.sim.allNodes() {
+				node.sim.link(node, other).stalledUntil = node.sim.now + 10_000
+				node.sim.link(other, node).stalledUntil = node.sim.now + 10_000
+			}
+		},
+	} {
+		for seed := range uint64(5) {
+			sim := newSimulation(t, seed, 3)
+			agent := sim.addAgent()
+			sim.awaitConvergence()
+			sim.advance(3000 + sim.random.Int64N(Tick.Milliseconds()))
+			fail(sim.randomServer())
+			served := 0
+			for group := range Groups {
+				agent.sendRequest(setnx(keysInGroup(group, 1)[0], 1), func(r command.Result, _ error) {
+					if r.Applied {
+						served++
+					}
+				})
+			}
+			sim.advance(1500)
+			if served != Groups {
+				t.Errorf("%s, seed %d: %d of %d groups responded within 1.5 s", name, seed, served, Groups)
+			}
+		}
 	}
 }
 
@@ -405,7 +564,7 @@ func TestSimulation_DetectsInjectedBugs(t *testing.T) {
 func (sim *simulation) mustExecute(node *simNode, c command.Command) command.Result {
 	sim.t.Helper()
 	var result *command.Result
-	node.sendWithRetry(c, 200, func(r command.Result, err error) {
+	node.sendWithRetry(c, 6000, func(r command.Result, err error) {
 		result = &r
 		if err != nil {
 			sim.t.Fatalf("command %d on %s: %v\n%s", c.Op(), c.Head().Key, err, sim.logTail())
@@ -465,7 +624,7 @@ func TestLeadershipTransfer_NoUnknownOutcomes(t *testing.T) {
 		node.sendWithRetry(&command.Set{
 			Header: command.ForKey(simKeyspace, fmt.Append(nil, node.index, n)),
 			If:     command.IfAbsent,
-		}, 500,
+		}, 10_000,
 			func(_ command.Result, err error) {
 				if err != nil {
 					t.Errorf("%d: write %d through node %d: %v", sim.now, n, node.index, err)
@@ -510,7 +669,7 @@ func TestSlowDisk_DoesNotBlockHealthyNodes(t *testing.T) {
 	for n := range 200 {
 		sim.nodes[n%2].sendWithRetry(&command.Set{
 			Header: command.ForKey(simKeyspace, fmt.Append(nil, n)), If: command.IfAbsent,
-		}, 50, func(r command.Result, err error) {
+		}, 1500, func(r command.Result, err error) {
 			if err == nil && r.Applied {
 				served++
 			}

@@ -48,10 +48,19 @@ type simulation struct {
 	failpoints              failpoints
 	packets, bytes, flushes int
 	invariants              invariantChecker
-	retryWithNewID          bool // an injected bug
+	skipsSync               bool // an injected bug: disks sync once a second
 	limits                  store.Limits
-	stalls                  bool           // see runWithRandomStall
+	stalls                  bool           // see maybeStall
 	eventCounts             map[string]int // faults and other events, by name
+
+	links         map[[2]int]*simLink // from, to
+	maxFrame      int                 // bytes; 0 means no limit
+	maxEntryBytes int
+
+	heals []func() // of the active faults, oldest first
+
+	tasks, idleTasks []*simTask
+	runningTask      *simTask
 
 	effective map[command.Op]int // requests of the opWorkload that took effect
 	sweep     func(*simNode)     // replaced to inject a bug
@@ -62,6 +71,8 @@ type simNode struct {
 	index       int
 	name        string
 	id          uint64
+	process     *SimProcess
+	bandwidth   float64        // of each of its links, bytes per ms
 	routes      *routing.Table // nil while the node is down
 	engine      *Engine        // nil while the node is down, and on an agent
 	store       *store.Store
@@ -116,7 +127,7 @@ var _ io.Reader = seededReader{}
 func newSimulation(t testing.TB, seed uint64, nodes int, options ...func(*simulation)) *simulation {
 	sim := &simulation{
 		t: t, random: rand.New(rand.NewPCG(seed, 1)), now: 1_000_000_000, blockedLinks: make(map[[2]int]bool),
-		maxDelay: 2, maxResponseDelay: 1,
+		links: make(map[[2]int]*simLink), maxDelay: 2, maxResponseDelay: 1,
 		probation: time.Second, replicas: 3, zones: 1, pace: 1, log: new(strings.Builder), eventCounts: make(map[string]int),
 		effective: make(map[command.Op]int), sweep: (*simNode).sweep,
 		limits: store.Limits{Tenants: map[string]int64{opKeyspace.Tenant: opMemoryLimit}, Eviction: store.AllKeysLRU},
@@ -124,12 +135,14 @@ func newSimulation(t testing.TB, seed uint64, nodes int, options ...func(*simula
 	if nodes < sim.replicas {
 		sim.replicas = 1
 	}
+	sim.failpoints.stall = sim.maybeStall
 	for _, option := range options {
 		option(sim)
 	}
 	prev := crand.Reader
 	crand.Reader = seededReader{rand.New(rand.NewPCG(seed, 2))}
 	t.Cleanup(func() { crand.Reader = prev })
+	t.Cleanup(sim.stopTasks)
 	for i := range nodes {
 		sim.addNode(i)
 	}
@@ -159,7 +172,7 @@ func (sim *simulation) bootstrap(nodes ...*simNode) error {
 // addNode starts a server. It is not a member yet.
 func (sim *simulation) addNode(i int) *simNode {
 	name := fmt.Sprint("server", i)
-	node := &simNode{sim: sim, index: i, name: name, id: membership.ServerID(name), disk: &simDisk{}}
+	node := &simNode{sim: sim, index: i, name: name, id: membership.ServerID(name), disk: &simDisk{}, bandwidth: simBandwidth}
 	node.disk.node = node
 	node.skew = sim.random.Int64N(1201) - 600 // up to 0.6 s either way
 	sim.nodes = append(sim.nodes, node)
@@ -167,11 +180,14 @@ func (sim *simulation) addNode(i int) *simNode {
 	return node
 }
 
+// simBandwidth is that of a healthy link, in bytes per ms.
+const simBandwidth = 125_000
+
 // firstAgentIndex separates the indexes of agents from those of servers.
 const firstAgentIndex = 1000
 
 func (sim *simulation) addAgent() *simNode {
-	agent := &simNode{sim: sim, index: firstAgentIndex + len(sim.agents)}
+	agent := &simNode{sim: sim, index: firstAgentIndex + len(sim.agents), bandwidth: simBandwidth}
 	sim.agents = append(sim.agents, agent)
 	agent.start()
 	return agent
@@ -196,15 +212,21 @@ func (sim *simulation) schedule(delay int64, do func()) {
 func (sim *simulation) advance(ms int64) {
 	until := sim.now + ms
 	maxPackets := sim.packets + int(ms+200)*8*len(sim.nodes)
-	for len(sim.queue) > 0 && sim.queue[0].at <= until {
-		event := heap.Pop(&sim.queue).(simEvent)
-		sim.now = max(sim.now, event.at)
-		if sim.packets > maxPackets {
-			sim.t.Fatalf("packet storm: %s\n%s", sim.pendingConvergence(), sim.logTail())
+	for {
+		for len(sim.queue) > 0 && sim.queue[0].at <= sim.now {
+			if sim.packets > maxPackets {
+				sim.t.Fatalf("packet storm: %s\n%s", sim.pendingConvergence(), sim.logTail())
+			}
+			heap.Pop(&sim.queue).(simEvent).run()
 		}
-		event.run()
+		if sim.runTasks() {
+			continue
+		}
+		if sim.now >= until {
+			return
+		}
+		sim.now++
 	}
-	sim.now = until
 }
 
 func (node *simNode) clock() int64 { return node.sim.now + node.skew }
@@ -216,7 +238,9 @@ func (node *simNode) start() {
 	} else {
 		node.startEngine()
 	}
-	node.routes = routing.NewTable(node.id, node.clock)
+	node.process = &SimProcess{node: node}
+	node.process.executor = NewSimExecutor(node.id, uint64(node.index), node.engine, node.process)
+	node.routes = node.process.executor.Routes()
 	node.startCache()
 	node.scheduleTick(node.incarnation, 1)
 }
@@ -229,12 +253,13 @@ func (node *simNode) startEngine() {
 	node.engine = New(Config{
 		Name: node.name, Zone: fmt.Sprint("zone", node.index%sim.zones), Replicas: sim.replicas,
 		VerifyInterval: sim.verifyInterval, Store: node.store, Probation: sim.probation, Disk: node.disk,
-		Clock: node.clock, Random: rand.NewChaCha8(seed), failpoints: sim.failpoints,
+		MaxEntryBytes: sim.maxEntryBytes, Clock: node.clock, Random: rand.NewChaCha8(seed), failpoints: sim.failpoints,
 		Send: node.send, SendLeases: node.sendLeaseResponse, ConnectedServers: node.connectedServers,
-		SendData:    func(to uint64, _ byte, parts [][]byte) { node.send(to, slices.Concat(parts...)) },
-		IsCongested: func(uint64) bool { return false },
+		SendData:    node.sendData,
+		IsCongested: node.isCongested,
 		OnLeadership: func() {
 			sim.invariants.checkReadLeases(node)
+			node.after(0, sim.checkServers)
 			node.after(0, node.broadcastView)
 		},
 		Log: slog.New(slog.NewTextHandler(simLog{node}, nil)),
@@ -266,6 +291,7 @@ func (node *simNode) scheduleTick(incarnation, ticks int) {
 			return
 		}
 		node.runUnlessPaused(node.routes.Tick)
+		node.runUnlessPaused(node.process.executor.Reroute)
 		node.runUnlessPaused(func() { node.cache.holder.Tick(node.serverIDs()) })
 		if !node.isAgent() {
 			node.tickServer(ticks)
@@ -282,12 +308,24 @@ func (node *simNode) tickServer(ticks int) {
 	node.sim.invariants.checkServer(node)
 }
 
+func (sim *simulation) checkServers() {
+	for _, node := range sim.nodes {
+		if node.engine != nil {
+			sim.invariants.checkServer(node)
+		}
+	}
+}
+
 func (node *simNode) broadcastView() {
 	view := node.routes.UpdateLocal(node.engine.LocalState())
+	node.process.executor.Reroute()
 	size := len(appendMessage(nil, &view))
 	for _, other := range node.sim.allNodes() {
 		if other != node {
-			node.transmit(other, size, func() { other.routes.Update(node.id, view) })
+			node.transmit(other, size, func() {
+				other.routes.Update(node.id, view)
+				other.process.executor.Reroute()
+			})
 		}
 	}
 }
@@ -312,6 +350,7 @@ func (node *simNode) runUnlessPaused(f func()) {
 // kill crashes the node. A random prefix of its unflushed records survives.
 func (node *simNode) kill() {
 	node.routes = nil
+	node.process.killed = true
 	if node.isAgent() {
 		return
 	}
@@ -364,44 +403,9 @@ func (sim *simulation) nodeByID(id uint64) *simNode {
 	return nil
 }
 
-func (node *simNode) send(to uint64, packet []byte) {
-	node.sim.packets++
-	if other := node.sim.nodeByID(to); other != nil {
-		packet = slices.Clone(packet)
-		node.transmit(other, len(packet), func() { other.engine.Receive(node.id, packet) })
-	}
-}
-
-// transmit calls receive when a message of the given size arrives at another node, if it does.
-func (node *simNode) transmit(to *simNode, size int, receive func()) {
-	sim := node.sim
-	sim.bytes += size
-	if sim.random.Float64() < sim.lossRate {
-		return
-	}
-	node.traffic += size
-	to.traffic += size
-	incarnation := to.incarnation
-	var deliver func()
-	deliver = func() {
-		switch {
-		case to.routes == nil || to.incarnation != incarnation || sim.isBlocked(node, to):
-		case sim.now < to.pausedUntil:
-			sim.schedule(to.pausedUntil-sim.now, deliver)
-		default:
-			receive()
-		}
-	}
-	sim.schedule(1+node.linkDelay+to.linkDelay+sim.random.Int64N(sim.maxDelay), deliver)
-}
-
 // newRaftMessage returns a message between two replicas, for tests that inject it with group.step.
 func newRaftMessage(kind pb.MessageType, from, to *group, term uint64) *pb.Message {
 	return &pb.Message{Type: kind.Enum(), From: new(from.replicaID), To: new(to.replicaID), Term: new(term)}
-}
-
-func (sim *simulation) isBlocked(from, to *simNode) bool {
-	return sim.blockedLinks[[2]int{from.index, to.index}]
 }
 
 // simDisk is an in-memory Disk.
@@ -410,6 +414,7 @@ type simDisk struct {
 	records             [][]byte
 	flushed             int // records that survive a power failure
 	latency             int64
+	syncedAt            int64
 	full                bool
 	snapshotIncarnation int // incarnation that is writing a snapshot, or 0
 	compacted           int // net number of records removed by snapshots
@@ -424,6 +429,10 @@ func (d *simDisk) Append(record []byte) { d.records = append(d.records, slices.C
 
 func (d *simDisk) Flush(done func()) bool {
 	d.node.sim.flushes++
+	if d.node.sim.skipsSync && d.node.sim.now < d.syncedAt+1000 {
+		return true
+	}
+	d.syncedAt = d.node.sim.now
 	if d.latency == 0 && d.node.sim.maxFlushDelay == 0 && !d.full {
 		d.flushed = len(d.records)
 		return true

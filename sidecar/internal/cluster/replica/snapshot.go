@@ -128,7 +128,7 @@ func (g *group) handleSnapshotRequest(to uint64, req *snapshotRequest) {
 	if size := uint64(len(out.data)); shard+1 == out.nextShard && offset < size && !mayBeQueued {
 		g.engine.enqueueChunk(to, &item{Group: g.index, SnapshotChunk: &snapshotChunk{
 			TransferID: id, Shard: shard, Offset: offset, ShardSize: size,
-			Data: out.data[offset:min(offset+snapshotChunkBytes, size)],
+			Data: out.data[offset:min(offset+snapshotChunkBytes>>g.engine.cfg.failpoints.sizeShift, size)],
 		}})
 	}
 }

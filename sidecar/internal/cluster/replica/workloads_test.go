@@ -4,198 +4,16 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"iter"
 	"slices"
 	"strconv"
 	"time"
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/membership"
-	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/routing"
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 	"github.com/coatcheck/coatcheck/sidecar/internal/command/commandtest"
 )
 
 var simKeyspace = command.Keyspace{Tenant: "t"}
-
-// sendRequest models one attempt by the Executor to run c on the last known leader.
-func (node *simNode) sendRequest(c command.Command, done func(command.Result, error)) {
-	sim := node.sim
-	leader, hop := node.route(c)
-	if leader == nil {
-		sim.schedule(10, func() { done(command.Result{}, command.ErrUnavailable) })
-		return
-	}
-	completed := false
-	once := func(r command.Result, err error) {
-		if !completed {
-			completed = true
-			done(r, err)
-		}
-	}
-	timeout := int64(10_000) // clients have a longer timeout than forwarding nodes
-	if node != leader {
-		timeout = 2500
-		size := len(command.AppendRequest(nil, c))
-		node.traffic += size
-		leader.traffic += size
-	}
-	sim.schedule(timeout, func() { once(command.Result{}, errResponseLost) })
-	reply := func(r command.Result, err error) {
-		if node == leader {
-			once(r, err)
-			return
-		}
-		sim.schedule(sim.random.Int64N(sim.maxDelay)+sim.random.Int64N(sim.maxResponseDelay)+1, func() {
-			if !sim.isBlocked(leader, hop) && !sim.isBlocked(hop, node) {
-				once(r, err)
-			}
-		})
-	}
-	incarnation := leader.incarnation
-	sim.schedule(sim.random.Int64N(sim.maxDelay), func() { leader.serve(incarnation, c, reply) })
-}
-
-var errResponseLost = fmt.Errorf("response lost: %w", command.ErrOutcomeUnknown)
-
-// route returns the leader for c and the first hop toward it, or nil if c cannot be sent.
-func (node *simNode) route(c command.Command) (leader, hop *simNode) {
-	sim := node.sim
-	if node.routes == nil {
-		return nil, nil
-	}
-	var route routing.Route
-	for shard := range command.ShardsOf(c).All() {
-		route = node.routes.Route(membership.GroupOf(shard))
-		break
-	}
-	leader = sim.nodeByID(route.Leader)
-	if leader == nil || route.NoQuorum || leader.engine == nil {
-		return nil, nil
-	}
-	if leader == node {
-		return leader, leader
-	}
-	hop = sim.nodeByID(node.routes.NextHop(leader.id))
-	if hop.engine == nil || sim.isBlocked(node, hop) || sim.isBlocked(hop, leader) {
-		return nil, nil
-	}
-	return leader, hop
-}
-
-// serve executes c once the node is not paused, and replies when the response is safe to send.
-func (node *simNode) serve(incarnation int, c command.Command, reply func(command.Result, error)) {
-	if node.engine == nil || node.incarnation != incarnation {
-		return
-	}
-	if node.sim.now < node.pausedUntil {
-		node.sim.schedule(node.pausedUntil-node.sim.now, func() { node.serve(incarnation, c, reply) })
-		return
-	}
-	e := node.engine
-	node.runWithRandomStall(func() {
-		r, future, err := e.Execute(c)
-		switch {
-		case node.engine != e:
-		case err != nil || future == nil:
-			reply(r, err)
-		default:
-			node.awaitFuture(incarnation, future, node.sim.now+RequestTimeout.Milliseconds(), func(err error) {
-				reply(r, classifyCommitError(c, r, err))
-			})
-		}
-	})
-}
-
-// runWithRandomStall runs a command. If stalls are enabled, it occasionally suspends the command
-// just before or after the store applies it, like a descheduled thread.
-func (node *simNode) runWithRandomStall(command func()) {
-	sim := node.sim
-	e := node.engine
-	if !sim.stalls || sim.random.IntN(60) != 0 {
-		command()
-		return
-	}
-	skip := sim.random.IntN(2)
-	resume, _ := iter.Pull(func(pause func(struct{}) bool) {
-		e.cfg.failpoints.stall = func() {
-			skip--
-			if skip < 0 {
-				sim.eventCounts["command stall"]++
-				pause(struct{}{})
-			}
-		}
-		command()
-	})
-	resume()
-	e.cfg.failpoints.stall = nil
-	sim.schedule(sim.random.Int64N(5000), func() {
-		if node.engine != e { // the node was killed, so keep its event loop from running
-			e.inbox.running = true
-		}
-		resume()
-	})
-}
-
-func (node *simNode) awaitFuture(incarnation int, future *Future, until int64, done func(error)) {
-	if node.engine == nil || node.incarnation != incarnation {
-		return
-	}
-	select {
-	case <-future.done:
-		done(future.result())
-		return
-	default:
-	}
-	if node.sim.now >= until {
-		done(errQuorumTimeout)
-		return
-	}
-	node.sim.schedule(max(1, node.pausedUntil-node.sim.now), func() {
-		node.awaitFuture(incarnation, future, until, done)
-	})
-}
-
-// sendWithRetry retries c for as long as it is known not to have been executed.
-func (node *simNode) sendWithRetry(c command.Command, retries int, done func(command.Result, error)) {
-	node.sendRequest(c, func(r command.Result, err error) {
-		if err != nil && !errors.Is(err, command.ErrOutcomeUnknown) && retries > 0 {
-			node.sim.schedule(20, func() { node.sendWithRetry(c, retries-1, done) })
-			return
-		}
-		done(r, err)
-	})
-}
-
-// sendExactlyOnce models the Executor's retries of a command that has a request ID.
-func (node *simNode) sendExactlyOnce(c command.Command, client, seq uint64, done func(command.Result, error)) {
-	sim := node.sim
-	deadline := sim.now + RequestTimeout.Milliseconds()
-	var attempt func(unknownErr error)
-	attempt = func(unknownErr error) {
-		sent := command.Clone(c) // a delayed attempt must not overwrite the response
-		sent.Head().RequestID = command.RequestID{Client: client, Seq: seq}
-		if sim.retryWithNewID && unknownErr != nil {
-			sent.Head().RequestID.Client = sim.random.Uint64()
-		}
-		node.sendRequest(sent, func(r command.Result, err error) {
-			if errors.Is(err, command.ErrOutcomeUnknown) {
-				unknownErr = err
-			}
-			switch {
-			case err == nil:
-				if unknownErr != nil {
-					sim.eventCounts[eventResolvedRetry]++
-				}
-				done(command.DecodeResponse(command.AppendResponse(nil, sent, r), c))
-			case sim.now < deadline:
-				sim.schedule(20, func() { attempt(unknownErr) })
-			default:
-				done(r, cmp.Or(unknownErr, err))
-			}
-		})
-	}
-	attempt(nil)
-}
 
 // lockAttempt records one critical section, in which a client increments a counter, or one unlocked
 // read.
@@ -249,7 +67,7 @@ func (c *lockClient) openSession(token []byte) {
 		Header: command.ForKey(simKeyspace, []byte(c.key.name)),
 		Claim:  command.Claim{Token: token, Lease: simLease * time.Millisecond},
 	}
-	c.node.sendWithRetry(open, 50, func(_ command.Result, err error) {
+	c.node.sendWithRetry(open, 1500, func(_ command.Result, err error) {
 		if err != nil || !open.Response.Locked {
 			c.scheduleAttempt()
 			return
@@ -267,7 +85,7 @@ func (c *lockClient) readSession() {
 	sim := c.node.sim
 	attempt := &lockAttempt{calledAt: sim.now, readOnly: true}
 	open := &command.SessionOpen{Header: command.ForKey(simKeyspace, []byte(c.key.name))}
-	c.node.sendWithRetry(open, 50,
+	c.node.sendWithRetry(open, 1500,
 		func(_ command.Result, err error) {
 			if err == nil {
 				attempt.grantedAt = sim.now
@@ -288,7 +106,7 @@ func (c *lockClient) commitSession(attempt *lockAttempt, token []byte) {
 		Value:     []byte(strconv.Itoa(attempt.wrote)),
 		TTLMillis: 3_600_000,
 		Release:   true,
-	}, 50, func(r command.Result, err error) {
+	}, 1500, func(r command.Result, err error) {
 		attempt.finishedAt = sim.now
 		attempt.stored = err == nil && r.Status == command.OK
 		attempt.unknown = errors.Is(err, command.ErrOutcomeUnknown)
@@ -305,7 +123,7 @@ func (c *lockClient) acquireWithSetNX(token []byte) {
 		Expiry: command.Expiry{TTLMillis: simLease},
 		Value:  token,
 		If:     command.IfAbsent,
-	}, 50, func(r command.Result, err error) {
+	}, 1500, func(r command.Result, err error) {
 		if err != nil || !r.Applied {
 			c.scheduleAttempt()
 			return
@@ -317,7 +135,7 @@ func (c *lockClient) acquireWithSetNX(token []byte) {
 			c.node.sendWithRetry(&command.Delete{
 				Header: command.ForKey(simKeyspace, []byte(c.key.name)), If: command.IfEqual,
 				Expected: token,
-			}, 50, func(command.Result, error) {
+			}, 1500, func(command.Result, error) {
 				c.scheduleAttempt()
 			})
 		})
@@ -426,7 +244,7 @@ func (w *atomicityWorkload) runClient(node *simNode) {
 		c = read
 		isAtomic = func() bool { return read.Response.Results[0].Found != read.Response.Results[1].Found }
 	}
-	node.sendWithRetry(c, 50, func(_ command.Result, err error) {
+	node.sendWithRetry(c, 1500, func(_ command.Result, err error) {
 		if err == nil && !isAtomic() {
 			w.violations = append(w.violations,
 				fmt.Sprintf("%d: partially applied command observed in bucket %s", sim.now, c.Head().Keyspace.Bucket))
@@ -453,11 +271,21 @@ func (w *durabilityWorkload) runClient(node *simNode) {
 		Header: command.ForKey(simKeyspace, key), If: command.IfAbsent,
 	}, 0, func(r command.Result, err error) {
 		switch {
+		case errors.Is(err, command.ErrOutcomeUnknown): // a read through the same node settles it
+			get := &command.Get{Header: command.ForKey(simKeyspace, key)}
+			node.sendWithRetry(get, 5000, func(r command.Result, err error) {
+				if err == nil {
+					w.wantExists[string(key)] = r.Found
+				}
+			})
 		case err != nil || !r.Applied:
 		case node.sim.random.IntN(2) == 0:
 			w.wantExists[string(key)] = true
 		default:
 			node.sim.schedule(node.sim.random.Int64N(3000), func() {
+				if *w.stopped {
+					return
+				}
 				node.sim.randomNode().sendRequest(&command.Delete{
 					Header: command.ForKey(simKeyspace, key),
 				}, func(_ command.Result, err error) {
@@ -496,33 +324,97 @@ type counterWorkload struct {
 	violations []string
 }
 
-func (w *counterWorkload) startClient(node *simNode) {
-	client := node.sim.random.Uint64()
-	key := fmt.Append(nil, "counter", client)
-	node.sim.mustExecute(node, &command.Set{Header: command.ForKey(simKeyspace, key), Value: []byte("0"), If: command.IfAbsent})
-	var seq uint64
-	var lowest, highest int64 // the range of the counter, given the requests with an unknown outcome
+// startClient increments some counters together. Several make a batch that is split among leaders.
+func (w *counterWorkload) startClient(node *simNode, counters int) {
+	sim := node.sim
+	headers := make([]command.Header, counters)
+	for i := range headers {
+		headers[i] = command.ForKey(simKeyspace, fmt.Append(nil, "counter", sim.random.Uint64()))
+		sim.mustExecute(node, &command.Set{Header: headers[i], Value: []byte("0"), If: command.IfAbsent})
+	}
+	// The range of each counter, given the requests with an unknown outcome.
+	lowest, highest := make([]int64, counters), make([]int64, counters)
 	var increment func()
 	increment = func() {
 		if *w.stopped {
 			return
 		}
-		seq++
-		c := &command.Incr{Header: command.ForKey(simKeyspace, key), Delta: 1, MustExist: true} // waits for a quorum
-		node.sendExactlyOnce(c, client, seq, func(_ command.Result, err error) {
-			switch got := c.Response.Number; {
-			case errors.Is(err, command.ErrOutcomeUnknown):
-				highest++
-			case err != nil:
-			case got <= lowest || got > highest+1:
-				w.violations = append(w.violations,
-					fmt.Sprintf("%d: %s was incremented to %d from between %d and %d", node.sim.now, key, got, lowest, highest))
-				return
-			default:
-				lowest, highest = got, got
+		batch := &command.Batch{Header: command.Header{Keyspace: simKeyspace}}
+		for _, header := range headers {
+			batch.Commands = append(batch.Commands, &command.Incr{Header: header, Delta: 1, MustExist: true}) // waits for a quorum
+		}
+		var c command.Command = batch
+		if counters == 1 {
+			c = batch.Commands[0]
+		}
+		node.sendRequest(c, func(_ command.Result, batchErr error) {
+			for i, member := range batch.Commands {
+				err := batchErr
+				if batch.Response.Errors != nil {
+					err = batch.Response.Errors[i]
+				}
+				switch got := member.(*command.Incr).Response.Number; {
+				case errors.Is(err, command.ErrOutcomeUnknown):
+					highest[i]++
+				case err != nil:
+				case got <= lowest[i] || got > highest[i]+1:
+					w.violations = append(w.violations, fmt.Sprintf("%d: %s was incremented to %d from between %d and %d",
+						sim.now, headers[i].Key, got, lowest[i], highest[i]))
+					return
+				default:
+					lowest[i], highest[i] = got, got
+				}
 			}
-			node.sim.schedule(node.sim.thinkTime(100), increment)
+			sim.schedule(sim.thinkTime(100*int64(counters)), increment)
 		})
 	}
 	increment()
+}
+
+// orderWorkload verifies that no attempt takes effect after a later request of its client. Each
+// client acquires and releases a lock of its own, always with the same token, and inspects it.
+type orderWorkload struct {
+	stopped    *bool
+	violations []string
+}
+
+type lockState string
+
+const (
+	lockHeld    lockState = "held"
+	lockFree    lockState = "free"
+	lockUnknown lockState = "unknown" // until the client inspects it
+)
+
+func (w *orderWorkload) runClient(node *simNode, name []byte, state lockState) {
+	sim := node.sim
+	if *w.stopped {
+		return
+	}
+	header, token := command.ForKey(simKeyspace, name), []byte("token")
+	var c command.Command = &command.LockInspect{Header: header}
+	next := state
+	switch mutates := sim.random.IntN(2) == 0; {
+	case mutates && state == lockHeld:
+		c, next = &command.LockRelease{Header: header, Token: token}, lockFree
+	case mutates:
+		c, next = &command.LockAcquire{Header: header, Claim: command.Claim{Token: token, Lease: time.Hour}}, lockHeld
+	}
+	node.sendRequest(c, func(r command.Result, err error) {
+		isRead := c.Op() == command.OpLockInspect
+		switch {
+		case errors.Is(err, command.ErrOutcomeUnknown) && !isRead:
+			next = lockUnknown
+		case err != nil:
+			next = state
+		case isRead && r.Found:
+			next = lockHeld
+		case isRead:
+			next = lockFree
+		}
+		if isRead && state != lockUnknown && next != state {
+			w.violations = append(w.violations, fmt.Sprintf("%d: %s was %s, and is now %s", sim.now, name, state, next))
+		}
+		sim.schedule(sim.thinkTime(100), func() { w.runClient(node, name, next) })
+	})
 }

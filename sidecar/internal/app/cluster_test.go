@@ -475,8 +475,8 @@ func TestCluster_NotReadyWithoutQuorum(t *testing.T) {
 	}
 }
 
-// guideConfigPattern matches the example configurations in docs/guides/cluster.md.
-var guideConfigPattern = regexp.MustCompile(`(?m)^ *\[cluster\]\n(?: *\w+ = .+\n)+`)
+// guideConfigPattern matches the settings for the [cluster] table in docs/guides/cluster.md.
+var guideConfigPattern = regexp.MustCompile(`(?m)^role = .+\n(?:\w+ = .+\n)+`)
 
 // readGuideConfig returns the first example in docs/guides/cluster.md that has the given role.
 func readGuideConfig(t *testing.T, role string) string {
@@ -492,7 +492,7 @@ func readGuideConfig(t *testing.T, role string) string {
 		if lines := strings.Count(block, "\n"); lines > 10 {
 			t.Fatalf("the %s example in docs/guides/cluster.md has %d lines, want at most 10", role, lines)
 		}
-		return block
+		return "[cluster]\n" + block
 	}
 	t.Fatalf("docs/guides/cluster.md has no example with role = %q", role)
 	return ""
@@ -505,9 +505,7 @@ func TestCluster_DocumentedConfigWorks(t *testing.T) {
 	for i, original := range tc.cfgs {
 		var text strings.Builder
 		for line := range strings.Lines(readGuideConfig(t, original.Cluster.Role)) {
-			if !strings.Contains(line, "= [") { // outside lists, the first address stands for the local node
-				line = strings.ReplaceAll(line, "10.0.0.1:", fmt.Sprintf("10.0.0.%d:", i+1))
-			}
+			line = strings.ReplaceAll(line, "$address", fmt.Sprint("10.0.0.", i+1))
 			text.WriteString(strings.NewReplacer("10.0.0.", tc.network+".", "/etc/coatcheck/cluster.secret", tc.secret).Replace(line))
 		}
 		file := filepath.Join(filepath.Dir(original.Socket), "coatcheck.toml")

@@ -61,7 +61,7 @@ func TestAlerts_TwoCorruptJournalsRecoverOnline(t *testing.T) {
 		n.corruptJournal()
 	}
 	cl.servers[1].start()
-	agent.awaitCLI("Start the servers that are down", "members")
+	agent.awaitCLI("Start the stopped servers", "members")
 	agent.awaitCLI("may still have a quorum, because server2 did not report", "cluster", "accept-data-loss")
 
 	cl.servers[2].start()

@@ -58,7 +58,7 @@ func adviseRecovery(view replica.Status) string {
 		return keep + "Groups have no quorum of intact replicas. Start all servers, and mount any data directory that is missing. " +
 			"If that does not help, see `coatcheck cluster accept-data-loss --help`."
 	case slices.ContainsFunc(view.Leaderless, func(g replica.LeaderlessGroup) bool { return len(g.Unknown) > 0 }):
-		return keep + "Start the servers that are down, and check the network. " +
+		return keep + "Start the stopped servers, and check the network and the shared secret. " +
 			"Only if their disks are lost for good, see `coatcheck cluster accept-data-loss --help`."
 	}
 	return ""

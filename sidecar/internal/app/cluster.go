@@ -144,7 +144,7 @@ func (b *backend) newResponseReservation(name string) tenant.Reservation {
 type clusterDisk struct{ b *backend }
 
 // Append implements replica.Disk.
-func (d clusterDisk) Append(record []byte) { d.b.journal.Append(record) }
+func (d clusterDisk) Append(parts ...[]byte) { d.b.journal.AppendParts(parts...) }
 
 // Flush implements replica.Disk.
 func (d clusterDisk) Flush(then func()) bool { return d.b.journal.Flush(then) }

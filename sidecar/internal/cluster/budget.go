@@ -21,7 +21,7 @@ const (
 	// in 85 ms at 100 Mbit/s. Sessions of that size need no budget.
 	mediumBudgetBytes = 512 << 10
 	// largeBudgetBytes is shared by all larger writes. One that exceeds it takes the whole budget.
-	largeBudgetBytes = 2 << 20
+	largeBudgetBytes = 8 << 20
 )
 
 var errReplicationLag = command.Unavailablef("not executed: timed out waiting for earlier bulk writes to be replicated")

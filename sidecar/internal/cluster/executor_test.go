@@ -28,7 +28,7 @@ var testKeyspace = command.Keyspace{Tenant: "t"}
 // discardDisk is a replica.Disk that persists nothing.
 type discardDisk struct{}
 
-func (discardDisk) Append([]byte)     {}
+func (discardDisk) Append(...[]byte)  {}
 func (discardDisk) Flush(func()) bool { return true }
 
 // newLeader returns the Executor of a single-server cluster whose clock stands still.

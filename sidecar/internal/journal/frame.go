@@ -156,6 +156,22 @@ func (c *codec) appendRecords(b, records []byte) ([]byte, uint64) {
 	return b, count
 }
 
+// frameChunk is like appendRecords, but does not copy a large record unless it must be encrypted. It
+// then returns the record as payload, to be written after the frame header.
+func (c *codec) frameChunk(b, records []byte) (frames, payload []byte, count uint64) {
+	size, n := binary.Uvarint(records)
+	if c.aead != nil || size < maxRetainedBuffer || n+int(size) != len(records) {
+		frames, count = c.appendRecords(b, records)
+		return frames, nil, count
+	}
+	payload = records[n:]
+	frames = appendFrameHeader(b, recordMarker, len(payload))
+	header := frames[len(b):]
+	checksum := crc32.Update(c.seed, castagnoli, header[framePrefixSize:])
+	binary.LittleEndian.PutUint32(header[2:], crc32.Update(checksum, castagnoli, payload))
+	return frames, payload, 1
+}
+
 // appendTrailer appends the frame that seals a file. It is not encrypted, because crash recovery
 // cannot know which nonces were already used.
 func (c *codec) appendTrailer(b []byte, records uint64) []byte {

@@ -1,6 +1,7 @@
 package journal
 
 import (
+	"encoding/binary"
 	"iter"
 	"slices"
 )
@@ -13,14 +14,22 @@ type recordQueue struct {
 	size int // in bytes
 }
 
-// add copies a record to the end of the queue, and returns the number of bytes that it takes.
-func (q *recordQueue) add(record []byte) int {
-	if len(q.last) > 0 && len(q.last)+len(record) > maxRetainedBuffer {
+// add copies a record, given in parts, to the end of the queue, and returns the number of bytes that it takes.
+func (q *recordQueue) add(parts ...[]byte) int {
+	size := 0
+	for _, part := range parts {
+		size += len(part)
+	}
+	if len(q.last) > 0 && len(q.last)+size > maxRetainedBuffer {
 		q.full = append(q.full, q.last)
 		q.last = nil
 	}
 	before := len(q.last)
-	q.last = appendLengthPrefixed(q.last, record)
+	q.last = binary.AppendUvarint(q.last, uint64(size))
+	q.last = slices.Grow(q.last, size)
+	for _, part := range parts {
+		q.last = append(q.last, part...)
+	}
 	added := len(q.last) - before
 	q.size += added
 	return added

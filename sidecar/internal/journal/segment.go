@@ -74,12 +74,18 @@ func (s *segment) append(records recordQueue, sync bool) (int, error) {
 	written := 0
 	for chunk := range records.chunks() {
 		var n uint64
-		s.frames, n = s.codec.appendRecords(s.frames[:0], chunk)
-		if err := s.write(s.frames); err != nil { // rolls back the earlier chunks too
-			return 0, err
+		var payload []byte
+		s.frames, payload, n = s.codec.frameChunk(s.frames[:0], chunk)
+		for _, b := range [...][]byte{s.frames, payload} {
+			if len(b) == 0 {
+				continue
+			}
+			if err := s.write(b); err != nil { // rolls back the earlier chunks too
+				return 0, err
+			}
+			written += len(b)
 		}
 		count += n
-		written += len(s.frames)
 	}
 	if cap(s.frames) > maxRetainedBuffer {
 		s.frames = nil

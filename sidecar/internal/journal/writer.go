@@ -95,7 +95,11 @@ func (w *writer) closeFiles() error {
 
 // Append copies a record into the write buffer. It does no I/O, because the store calls
 // it with a shard locked. Use Commit or Flush to write the buffer.
-func (w *writer) Append(record []byte) {
+func (w *writer) Append(record []byte) { w.AppendParts(record) }
+
+// AppendParts is like Append for the concatenation of parts. A record of the store must be one part.
+func (w *writer) AppendParts(parts ...[]byte) {
+	record := parts[0]
 	if !w.cfg.PersistValues && store.IsValueRecord(record) {
 		return
 	}
@@ -106,7 +110,7 @@ func (w *writer) Append(record []byte) {
 		w.omittedRecords++
 		return
 	}
-	w.appendedBytes.Add(uint64(w.pending.add(record)))
+	w.appendedBytes.Add(uint64(w.pending.add(parts...)))
 }
 
 // Ready returns nil if the journal is writable. Otherwise it returns an error wrapping

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -87,6 +88,42 @@ func rewriteSessions(t *testing.T, d *harness.Daemon, size int) {
 		})
 	}
 	wg.Wait()
+}
+
+// The largest sessions are a big part of the limit, and each is copied several times on its way.
+func TestMemory_FollowsTheSizingRuleWithHugeSessions(t *testing.T) {
+	check.Slow(t)
+	const limit, clients, writes, size = 32 << 20, 10, 3, 12 << 20
+	const settings = "memory.limit = '32MiB'\n"
+	cluster := harness.StartCluster(t, settings)
+	agent := cluster.StartAgent(settings)
+	data := randomBytes(size)
+	var stored atomic.Int32
+	var wg sync.WaitGroup
+	for n := range clients {
+		c := agent.Dial("s")
+		wg.Go(func() {
+			for i := range writes {
+				params := harness.Params("id", fmt.Sprint("huge", n, "-", i), "data", data, "ttl_ms", 600_000)
+				if _, err := c.Call(t.Context(), "session.commit", params); err != nil {
+					t.Log(err) // only one or two of these sessions fit
+				} else {
+					stored.Add(1)
+				}
+			}
+		})
+	}
+	wg.Wait()
+	if stored.Load() == 0 {
+		t.Error("no session was stored")
+	}
+	for i, d := range append(cluster.Servers, agent) {
+		peak := d.PeakRSS()
+		t.Logf("peak RSS of daemon %d is %d MiB", i, peak>>20)
+		if peak > memoryBudget(limit) {
+			t.Errorf("daemon %d exceeds the budget of %d MiB", i, memoryBudget(limit)>>20)
+		}
+	}
 }
 
 // stallClients sends all but the last byte of requests that add up to 256 MiB, and waits until the

@@ -105,6 +105,7 @@ type follower struct {
 	ackedHeartbeat int64  // send time of the last heartbeat acknowledged in this term, ms
 	diverged       bool   // as of its last heartbeat response
 	applied        uint64 // likewise
+	withheld       withheldAppends
 }
 
 // storeShard converts the index of one of the group's shards to the store's shard number.
@@ -160,7 +161,7 @@ func (w lineWriter) Write(b []byte) (int, error) {
 // hold a store snapshot that covers them.
 func (g *group) persistReplica() {
 	persisted := g.captureReplica()
-	persisted.emitRecords(g.index, g.engine.appendToWAL)
+	persisted.emitRecords(g.index, func(record []byte) { g.engine.appendToWAL(record) })
 }
 
 // stopRaft stops the Raft node, and keeps the log and the store. Like a crash, it forgets only what

@@ -198,7 +198,7 @@ func TestAdd_RejectsServerWithData(t *testing.T) {
 	standalone := store.New(store.Limits{})
 	node := sim.addNode(len(sim.nodes))
 	node.kill()
-	standalone.OnChange(node.disk.Append)
+	standalone.OnChange(func(record []byte) { node.disk.Append(record) })
 	standalone.Apply(setnx([]byte("k"), 1))
 	node.start()
 	sim.advance(15_000)

@@ -121,12 +121,62 @@ func appendEnvelopeParts(parts [][]byte, m *envelope) [][]byte {
 	m.Entries = nil
 	message := [][]byte{appendProto(nil, m.Message)}
 	for _, e := range entries {
-		metadata := appendProto(nil, &pb.Entry{Term: e.Term, Index: e.Index, Type: e.Type})
-		entry := appendField([][]byte{metadata}, fieldEntryData, e.GetData())
-		message = appendField(message, fieldMessageEntries, entry...)
+		message = appendField(message, fieldMessageEntries, appendEntryHead(nil, e), e.GetData())
 	}
 	group, _ := (&replicapb.Envelope{Group: int64(m.group)}).MarshalVT() // no field can be invalid
 	return appendField(parts, fieldPartRaft, appendField([][]byte{group}, fieldEnvelopeMessage, message...)...)
+}
+
+// appendEntryHead appends the part of an entry's encoding that precedes its payload.
+func appendEntryHead(b []byte, e *pb.Entry) []byte {
+	b = appendProto(b, &pb.Entry{Term: e.Term, Index: e.Index, Type: e.Type})
+	if e.Data == nil {
+		return b
+	}
+	return protowire.AppendVarint(protowire.AppendTag(b, fieldEntryData, protowire.BytesType), uint64(len(e.Data)))
+}
+
+// unmarshalMessage decodes a Raft message. If it is large, the payloads of its entries alias b.
+func unmarshalMessage(b []byte, m *pb.Message) error {
+	if len(b) <= 2*maxSharedDataBytes {
+		return proto.Unmarshal(b, m)
+	}
+	entries, err := unmarshalExcept(b, m, fieldMessageEntries)
+	if err != nil {
+		return err
+	}
+	for _, encoded := range entries {
+		entry := new(pb.Entry)
+		payloads, err := unmarshalExcept(encoded, entry, fieldEntryData)
+		if err != nil {
+			return err
+		}
+		if len(payloads) > 0 {
+			entry.Data = payloads[len(payloads)-1]
+		}
+		m.Entries = append(m.Entries, entry)
+	}
+	return nil
+}
+
+// unmarshalExcept decodes b into m, except for a length-delimited field, whose values it returns.
+func unmarshalExcept(b []byte, m proto.Message, excepted protowire.Number) (values [][]byte, err error) {
+	var others []byte
+	for len(b) > 0 {
+		number, wireType, size := protowire.ConsumeField(b)
+		if size < 0 {
+			return nil, protowire.ParseError(size)
+		}
+		if number == excepted && wireType == protowire.BytesType {
+			_, _, tagSize := protowire.ConsumeTag(b)
+			value, _ := protowire.ConsumeBytes(b[tagSize:])
+			values = append(values, value)
+		} else {
+			others = append(others, b[:size]...)
+		}
+		b = b[size:]
+	}
+	return values, proto.Unmarshal(others, m)
 }
 
 // appendField appends a length-delimited field, whose value is the concatenation of some slices.
@@ -139,7 +189,7 @@ func appendField(parts [][]byte, number protowire.Number, value ...[]byte) [][]b
 	return append(append(parts, prefix), value...)
 }
 
-// decodeEnvelope decodes and validates an envelope. The result does not alias the packet.
+// decodeEnvelope decodes and validates an envelope. Only large entries alias the packet.
 func decodeEnvelope(encoded *replicapb.Envelope) (envelope, error) {
 	m := envelope{
 		Message:      new(pb.Message),
@@ -150,7 +200,7 @@ func decodeEnvelope(encoded *replicapb.Envelope) (envelope, error) {
 		applied:      position{Index: encoded.AppliedIndex, Term: encoded.AppliedTerm},
 		synchronized: encoded.Synchronized,
 	}
-	err := proto.Unmarshal(encoded.Message, m.Message)
+	err := unmarshalMessage(encoded.Message, m.Message)
 	if err == nil {
 		err = m.validate()
 	}

@@ -19,6 +19,7 @@ func (g *group) advance() {
 	g.proposePending()
 	g.handleReady()
 	g.probing = false
+	g.sendWithheldAppends()
 	if g.log.bytes > maxRetainedLogBytes && !g.raft.HasReady() { // too much to keep until the next maintenance
 		g.compactLog()
 	}
@@ -166,11 +167,8 @@ func (g *group) appendEntries(entries []*pb.Entry) {
 		if g.store.isOverwrittenBy(positionOf(e)) {
 			g.markDiverged("uncommitted entries overwritten by a new leader")
 		}
-		g.engine.scratch = appendWALEntry(g.engine.scratch[:0], g.index, e)
-		g.engine.appendToWAL(g.engine.scratch)
-		if cap(g.engine.scratch) > maxIdleOutboxBytes {
-			g.engine.scratch = nil
-		}
+		g.engine.scratch = appendWALEntryHead(g.engine.scratch[:0], g.index, e)
+		g.engine.appendToWAL(g.engine.scratch, e.GetData())
 		if g.role != raft.StateLeader || e.GetTerm() != g.term {
 			continue
 		}

@@ -425,7 +425,7 @@ func (d *simDisk) truncate(n int) {
 	d.flushed = n
 }
 
-func (d *simDisk) Append(record []byte) { d.records = append(d.records, slices.Clone(record)) }
+func (d *simDisk) Append(parts ...[]byte) { d.records = append(d.records, slices.Concat(parts...)) }
 
 func (d *simDisk) Flush(done func()) bool {
 	d.node.sim.flushes++

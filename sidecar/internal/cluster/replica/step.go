@@ -59,6 +59,9 @@ func (g *group) sendMessage(m envelope) {
 		}
 	}
 	m.group = g.index
+	if m.GetType() == pb.MsgApp && g.withholdAppend(&m) {
+		return
+	}
 	g.engine.enqueueRaft(membership.ServerOf(m.GetTo()), &m)
 }
 

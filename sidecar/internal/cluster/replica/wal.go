@@ -13,8 +13,8 @@ import (
 
 // Disk is the write-ahead log (WAL) of an Engine.
 type Disk interface {
-	// Append buffers a record. It must not retain the slice.
-	Append(record []byte)
+	// Append buffers a record, which is the concatenation of parts. It must not retain them.
+	Append(parts ...[]byte)
 	// Flush writes the buffered records to stable storage. It returns true if
 	// it completed synchronously; otherwise it calls done from another goroutine on completion. At
 	// most one flush is in progress.
@@ -223,12 +223,19 @@ func encodeHardState(n int, s *pb.HardState) []byte {
 }
 
 func appendWALEntry(b []byte, group int, e *pb.Entry) []byte {
-	return appendProto(append(b, recEntry, byte(group)), e)
+	return append(appendWALEntryHead(b, group, e), e.GetData()...)
 }
 
-func (e *Engine) appendToWAL(record []byte) {
-	e.cfg.Disk.Append(record)
-	e.unflushedBytes += len(record)
+// appendWALEntryHead appends the part of an entry's record that precedes its payload.
+func appendWALEntryHead(b []byte, group int, e *pb.Entry) []byte {
+	return appendEntryHead(append(b, recEntry, byte(group)), e)
+}
+
+func (e *Engine) appendToWAL(parts ...[]byte) {
+	e.cfg.Disk.Append(parts...)
+	for _, part := range parts {
+		e.unflushedBytes += len(part)
+	}
 }
 
 // captureReplica returns the replica's persistent state, without the applied entries.

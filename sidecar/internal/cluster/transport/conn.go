@@ -409,6 +409,7 @@ func (co *conn) handleFrame(c *Cluster, f frame, running *sync.WaitGroup) error 
 	case kindChunk:
 		co.streaming.Store(true)
 		assembled, complete, err := co.partial.add(byte(f.requestID), f.body, co.limit)
+		recycleChunk(f.body)
 		if !complete {
 			return err
 		}

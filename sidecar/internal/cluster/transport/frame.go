@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"sync"
 )
 
 // kind is the frame type. Its values are part of the wire protocol.
@@ -47,11 +48,24 @@ var errInvalidFrame = errors.New("invalid peer frame")
 // readFrame reads one frame with a body of at most limit bytes.
 func readFrame(r io.Reader, limit int) (frame, error) {
 	f, size, err := readFrameHeader(r, limit)
-	if err == nil {
+	switch {
+	case err != nil:
+	case f.kind == kindChunk && size <= chunkSize:
+		f.body = chunkBuffers.Get().(*[chunkSize]byte)[:size]
+		_, err = io.ReadFull(r, f.body)
+	case f.kind == kindChunk:
+		err = fmt.Errorf("%w: chunk of %d bytes", errInvalidFrame, size)
+	default:
 		f.body, err = readBody(r, size)
 	}
 	return f, err
 }
+
+// chunkBuffers holds the buffers into which chunks are read.
+var chunkBuffers = sync.Pool{New: func() any { return new([chunkSize]byte) }}
+
+// recycleChunk takes back the body of a chunk that readFrame returned.
+func recycleChunk(body []byte) { chunkBuffers.Put((*[chunkSize]byte)(body[:chunkSize])) }
 
 // readFrameHeader returns a frame without its body, and the size of the body.
 func readFrameHeader(r io.Reader, limit int) (frame, int, error) {
@@ -73,7 +87,7 @@ func readFrameHeader(r io.Reader, limit int) (frame, int, error) {
 // growBody returns a copy of an incomplete body with more capacity. A buffer grows only as data
 // arrives, so a forged length cannot force a large allocation.
 func growBody(body []byte, size int) []byte {
-	const growthFactor = 16
+	const growthFactor = 256
 	capacity := min(int64(size), max(initialBodyBuffer, growthFactor*int64(cap(body))))
 	return append(make([]byte, 0, capacity), body...)
 }

@@ -19,8 +19,7 @@ type bulkWriter func(ctx context.Context, r *harness.Redis) (keys []string, valu
 
 func TestBulkWrites_LargeValuesCauseNoElection(t *testing.T) {
 	const valueBytes, interval = 8 << 20, 3 * time.Second
-	// The sessions in the value's group wait for it, which takes 1.4 s for two followers.
-	checkBulkWrites(t, 1, 2*time.Second, func(ctx context.Context, r *harness.Redis) (keys []string, value string) {
+	checkBulkWrites(t, 1, func(ctx context.Context, r *harness.Redis) (keys []string, value string) {
 		value = incompressible(valueBytes)
 		ticker := time.NewTicker(interval)
 		defer ticker.Stop()
@@ -38,7 +37,7 @@ func TestBulkWrites_LargeValuesCauseNoElection(t *testing.T) {
 func TestBulkWrites_PipelinesCauseNoElection(t *testing.T) {
 	check.Slow(t)
 	const pipelines, depth, valueBytes = 8, 100, 10_000
-	checkBulkWrites(t, pipelines, 1500*ms, func(ctx context.Context, r *harness.Redis) (keys []string, value string) {
+	checkBulkWrites(t, pipelines, func(ctx context.Context, r *harness.Redis) (keys []string, value string) {
 		value = incompressible(valueBytes)
 		for ctx.Err() == nil {
 			keys = append(keys, setAll(t, r, depth, value)...)
@@ -67,17 +66,19 @@ func setAll(t *testing.T, r *harness.Redis, count int, value string) (acknowledg
 }
 
 // checkBulkWrites runs writers through two agents beside a site, on links of 100 Mbit/s.
-func checkBulkWrites(t *testing.T, writers int, maxLatency time.Duration, write bulkWriter) {
+func checkBulkWrites(t *testing.T, writers int, write bulkWriter) {
 	const electionsMetric = "coatcheck_cluster_elections_total"
 	duration := 18 * time.Second
-	if testing.Short() {
+	maxLatency := 1500 * ms // as if a server had been killed
+	if testing.Short() {    // other suites compete for the CPU
+		maxLatency = 3 * time.Second
 		duration = 3 * time.Second
 	}
 	cl := startCluster(t, config{netns: true, php: true, agents: 2, settings: "[memory]\nlimit = '1GiB'\n"})
 	for _, n := range cl.nodes {
 		n.limitBandwidth(100_000_000 / 8)
 	}
-	w := cl.startSite(maxLatency)
+	w := cl.startSite(0) // the latency of each page is checked instead
 	elections := cl.sumMetric(electionsMetric)
 	from := w.now()
 	var lengths sync.Map // of the acknowledged values, by key

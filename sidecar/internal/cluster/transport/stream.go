@@ -12,7 +12,8 @@ import (
 // are unacknowledged. Other frames are sent at once, and wait for at most two windows.
 
 const (
-	chunkSize = 16 << 10
+	chunkSize      = 16 << 10
+	smallFrameSize = 4 << 10
 	// windowSize takes 20 ms at 100 Mbit/s, and allows 250 MB/s at a round-trip time of 1 ms.
 	windowSize = 256 << 10
 	// ackInterval is the number of received bytes after which they are acknowledged.
@@ -52,9 +53,12 @@ func (q *sendQueue) indexOf(id byte) int {
 }
 
 // mayBypass reports whether a frame can be sent whole, ahead of the other streams. The second
-// window is reserved for such frames, because most of them hold up a session.
+// window is reserved for small frames, because most of them hold up a session.
 func (q *sendQueue) mayBypass(id byte, size int) bool {
-	return size <= chunkSize && q.unacked < 2*windowSize && q.indexOf(id) < 0
+	if q.unacked < windowSize { // all streams are empty
+		return size <= chunkSize
+	}
+	return size <= smallFrameSize && q.unacked < 2*windowSize && q.indexOf(id) < 0
 }
 
 // add queues a frame whose body is the concatenation of parts, which it retains.

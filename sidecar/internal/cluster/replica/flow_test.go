@@ -1,0 +1,73 @@
+package replica
+
+import (
+	"slices"
+	"testing"
+
+	pb "go.etcd.io/raft/v3/raftpb"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/coatcheck/coatcheck/sidecar/internal/command"
+)
+
+func TestAppendEnvelopeParts_RoundTrips(t *testing.T) {
+	for _, size := range []int{1, 4 * maxSharedDataBytes} {
+		want := &pb.Message{Type: pb.MsgApp.Enum(), Term: new(uint64(2)), Entries: []*pb.Entry{
+			{Term: new(uint64(2)), Index: new(uint64(5))},
+			{Term: new(uint64(2)), Index: new(uint64(6)), Type: pb.EntryConfChangeV2.Enum(), Data: randomBytes(size)},
+		}}
+		parts := appendEnvelopeParts(nil, &envelope{Message: proto.CloneOf(want), group: 3})
+		got, err := decodeEnvelopeField(slices.Concat(parts...), nil)
+		if err != nil || got.group != 3 || !proto.Equal(got.Message, want) {
+			t.Errorf("a payload of %d bytes was decoded differently, error %v", size, err)
+		}
+	}
+}
+
+// startFlowTest returns the leader of group 0, and a function that writes a value to it.
+func startFlowTest(t *testing.T) (sim *simulation, leader *simNode, set func(size int) *Future) {
+	sim = newSimulation(t, 1, 3)
+	sim.awaitConvergence()
+	sim.advance(3000)
+	leader, _ = sim.leaderOf(0)
+	leader.store.LimitWrites(0)
+	return sim, leader, func(size int) *Future {
+		_, future, err := leader.engine.Execute(&command.Set{
+			Header: command.ForKey(simKeyspace, keysInGroup(0, 1)[0]), Value: randomBytes(size),
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+		return future
+	}
+}
+
+func TestAsyncWrites_WaitOnceReplicationLags(t *testing.T) {
+	_, _, set := startFlowTest(t)
+	if set(maxAsyncBacklog*3/4) != nil {
+		t.Error("a write within the backlog waits for a quorum")
+	}
+	if set(maxAsyncBacklog*3/4) == nil {
+		t.Error("a write beyond the backlog was acknowledged before its commit")
+	}
+}
+
+func TestLargeEntry_GoesToQuorumFirst(t *testing.T) {
+	sim, leader, set := startFlowTest(t)
+	var receivers []uint64
+	leader.engine.cfg.SendData = func(to uint64, _ byte, parts [][]byte) {
+		if len(slices.Concat(parts...)) > minStaggeredBytes {
+			receivers = append(receivers, to)
+		}
+	}
+	leader.engine.cfg.IsCongested = func(uint64) bool { return true } // the entry is still on its way
+	set(minStaggeredBytes)
+	sim.advance(maxWithholdTicks * Tick.Milliseconds() / 2)
+	if len(receivers) != 1 {
+		t.Fatalf("the entry was sent to %d followers at once, want 1", len(receivers))
+	}
+	sim.advance(maxWithholdTicks * Tick.Milliseconds())
+	if len(receivers) != 2 || receivers[0] == receivers[1] {
+		t.Errorf("after a slow transfer, the entry was sent to %x, want each follower once", receivers)
+	}
+}

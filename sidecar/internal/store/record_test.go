@@ -345,8 +345,10 @@ func TestRestore_ConvergesOverAnyLaterSnapshot(t *testing.T) {
 		{command.OpAppend, command.OpExpire, command.OpSet, command.OpDelete, command.OpHashSet, command.OpIncr},
 		{command.OpHashSet, command.OpHashDelete, command.OpExpire, command.OpHashIncr, command.OpSet, command.OpFlush},
 		{command.OpLockAcquire, command.OpLockRelease, command.OpLockRenew, command.OpLockForceRelease},
-		{command.OpSessionOpen, command.OpSessionCommit, command.OpSessionRelease, command.OpSessionRenew,
-			command.OpSessionDestroy, command.OpSessionImport, command.OpSessionRevoke, command.OpSessionForceRelease},
+		{
+			command.OpSessionOpen, command.OpSessionCommit, command.OpSessionRelease, command.OpSessionRenew,
+			command.OpSessionDestroy, command.OpSessionImport, command.OpSessionRevoke, command.OpSessionForceRelease,
+		},
 		singleKeyOps,
 	}
 	key := []byte("k")

@@ -563,6 +563,11 @@ func (sim *simulation) pendingConvergence() string {
 			c.Equivalent(leader.notice.Config.toRaft()) != nil {
 			return fmt.Sprintf("group %d has the configuration %v, but belongs on %x", n, c, leader.placedServers())
 		}
+		for _, node := range sim.nodes { // a crash can undo a removal that was not flushed
+			if node.engine != nil && node.engine.groups[n].isConfigured() && replicaOnServer(node.id, replicasOf(c)) == 0 {
+				return fmt.Sprintf("node %d has not discarded its replica of group %d yet", node.index, n)
+			}
+		}
 		for _, id := range slices.Concat(c.GetVoters(), c.GetLearners()) {
 			node := sim.nodeByID(id)
 			if node == nil || node.engine == nil {

@@ -3,6 +3,7 @@ package replica
 import (
 	"flag"
 	"fmt"
+	"math"
 	"os"
 	"runtime/debug"
 	"slices"
@@ -180,10 +181,10 @@ var simFaults = []fault{
 		}
 	}},
 	{"disk loss", func(sim *simulation) func() {
-		if !sim.canTolerateDataLoss() {
+		node := sim.randomServer()
+		if !sim.canTolerateDataLoss() || !sim.advanceUpTo(500, sim.areAllReplicasCurrent) || !sim.canTolerateDataLoss() {
 			return nil
 		}
-		node := sim.randomServer()
 		node.kill()
 		node.replaceDisk()
 		return node.start
@@ -244,6 +245,30 @@ func (sim *simulation) injectChange(change membership.Change, old *simNode) (end
 			old.removed = true
 		}
 	}
+}
+
+// areAllReplicasCurrent reports whether every replica is consistent and has the committed entries.
+// Otherwise a lost disk may leave them only in a store that diverges, which takes an operator.
+func (sim *simulation) areAllReplicasCurrent() bool {
+	for n := range Groups {
+		var committed uint64
+		shortest := uint64(math.MaxUint64)
+		for _, node := range sim.nodes {
+			if node.engine == nil || !node.engine.groups[n].isConfigured() {
+				continue
+			}
+			g := &node.engine.groups[n]
+			if g.isDiverged() {
+				return false
+			}
+			committed = max(committed, g.log.hardState.GetCommit())
+			shortest = min(shortest, g.log.lastPosition().Index)
+		}
+		if shortest < committed {
+			return false
+		}
+	}
+	return true
 }
 
 // canTolerateClockStep reports whether every replica has the group's time, in memory and on disk.

@@ -29,6 +29,9 @@ const (
 	// Replication allocates several times the size of the data, and a server that spends a second
 	// assisting the collector loses its leaderships. The soft limit still applies.
 	minServerGCPercent = 30
+	// A server's soft limit is higher by half of the store's limit, up to this much. A full store
+	// would otherwise be collected after every large write.
+	maxServerSlack = 64 << 20
 
 	minToleratedFragmentation = 8 << 20
 
@@ -75,12 +78,14 @@ type gcPolicy struct {
 	storeLimit   int64 // 0 means no limit
 	baseHeadroom int64
 	minPercent   int
+	slack        int64 // see maxServerSlack
 }
 
 func newGCPolicy(storeLimit int64, cluster config.Cluster) gcPolicy {
 	p := gcPolicy{storeLimit: storeLimit, baseHeadroom: maxBaseHeadroom}
 	if cluster.IsServer() {
 		p.minPercent = minServerGCPercent
+		p.slack = min(storeLimit/2, maxServerSlack)
 	}
 	switch {
 	case cluster.IsAgent():
@@ -100,14 +105,14 @@ func (p gcPolicy) percent(h heapUsage) int {
 	return max(p.minPercent, int(100*p.headroom(h)/max(h.live+h.roots, runtimeMinHeap)))
 }
 
-// softLimit keeps the heap below twice the store's limit. It yields to memory that is in use,
+// softLimit keeps the heap below twice the store's limit, plus the slack. It yields to memory that is in use,
 // because the collector would otherwise run continuously and free nothing.
 func (p gcPolicy) softLimit(h heapUsage) int64 {
 	if p.storeLimit == 0 || p.storeLimit > math.MaxInt64/2 {
 		return math.MaxInt64
 	}
 	needed := h.live + h.unused + h.overhead + p.headroom(h)
-	return max(p.storeLimit+p.storeLimit*5/8, needed+needed/32) // Go aims 3% below the limit
+	return p.slack + max(p.storeLimit+p.storeLimit*5/8, needed+needed/32) // Go aims 3% below the limit
 }
 
 // excessFragmentation returns the unused memory that the store should make up for. The slots that

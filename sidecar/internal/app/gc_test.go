@@ -6,7 +6,7 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/internal/config"
 )
 
-func TestGCPolicy_ServerCollectsLessOftenWithinSameLimit(t *testing.T) {
+func TestGCPolicy_ServerCollectsLessOftenWithinSizingRule(t *testing.T) {
 	const limit = 1 << 30
 	full := heapUsage{live: limit, scannable: limit / 10}
 	standalone := newGCPolicy(limit, config.Cluster{})
@@ -17,7 +17,7 @@ func TestGCPolicy_ServerCollectsLessOftenWithinSameLimit(t *testing.T) {
 	if got := server.percent(full); got != minServerGCPercent {
 		t.Errorf("server GOGC = %d, want %d", got, minServerGCPercent)
 	}
-	if got, want := server.softLimit(full), standalone.softLimit(full); got != want || got >= 2*limit {
+	if got, want := server.softLimit(full), standalone.softLimit(full)+maxServerSlack; got != want || got >= 2*limit {
 		t.Errorf("server soft limit = %d, want %d, and below twice the store's limit", got, want)
 	}
 }

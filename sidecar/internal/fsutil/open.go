@@ -58,7 +58,10 @@ func Open(path string) (*os.File, error) {
 
 // MkdirAll is like os.MkdirAll, but follows only the links that Open does.
 func MkdirAll(path string, perm fs.FileMode) error {
-	if _, err := os.Lstat(path); !errors.Is(err, fs.ErrNotExist) {
+	switch info, err := os.Stat(path); {
+	case err == nil && !info.IsDir():
+		return &fs.PathError{Op: "mkdir", Path: path, Err: unix.ENOTDIR}
+	case !errors.Is(err, fs.ErrNotExist):
 		return err
 	}
 	path = filepath.Clean(path)

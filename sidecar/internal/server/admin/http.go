@@ -17,6 +17,7 @@ import (
 const (
 	maxWaitingConnections = 512 // idle, or sending a request
 	maxServedConnections  = 256 // in a handler; more than all endpoints' maxConcurrentRequests
+	maxClosingConnections = 64  // evicted, with a goroutine that has yet to exit
 	maxHeaderBytes        = 16 << 10
 	maxRequestLines       = 100       // a parsed header costs far more than its bytes
 	maxBodyBytes          = 256 << 10 // fits a form with the longest lock name
@@ -31,6 +32,9 @@ var errTooManyLines = errors.New("the request has too many lines")
 type HTTPServer struct {
 	*http.Server
 	waiting, served *admission.Queue[net.Conn]
+	// goroutines is a semaphore. On a busy host, it stops the listener from accepting faster than
+	// evicted connections release their memory.
+	goroutines chan struct{}
 }
 
 type connKey struct{}
@@ -40,6 +44,8 @@ func NewHTTPServer(h http.Handler, log *slog.Logger) *HTTPServer {
 	s := &HTTPServer{
 		waiting: admission.NewConnQueue(maxWaitingConnections),
 		served:  admission.NewConnQueue(maxServedConnections),
+
+		goroutines: make(chan struct{}, maxWaitingConnections+maxServedConnections+maxClosingConnections),
 	}
 	s.Server = &http.Server{
 		Handler:        s.trackServed(http.MaxBytesHandler(h, maxBodyBytes)),
@@ -58,12 +64,14 @@ func (s *HTTPServer) Serve(l net.Listener) error { return s.Server.Serve(lineLim
 
 func (s *HTTPServer) trackWaiting(nc net.Conn, state http.ConnState) {
 	switch state {
-	case http.StateNew:
+	case http.StateNew: // on the listener's goroutine
+		s.goroutines <- struct{}{}
 		s.waiting.Add(nc, nc.RemoteAddr())
 	case http.StateIdle:
 		nc.(*lineLimitConn).lines.Store(0)
 	case http.StateClosed:
 		s.waiting.Remove(nc)
+		<-s.goroutines
 	}
 }
 

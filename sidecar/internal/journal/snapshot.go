@@ -2,6 +2,7 @@ package journal
 
 import (
 	"bufio"
+	"cmp"
 	"errors"
 	"fmt"
 	"time"
@@ -112,12 +113,13 @@ func (c *compactor) writeSnapshot(f fsutil.File, number uint64) (size int64, err
 		if c.background.isStopped() {
 			return 0, errClosed
 		}
-		c.store.Snapshot(shard, func(record []byte) {
+		var err error
+		c.store.SnapshotInParts(shard, func(record []byte) {
 			if c.cfg.PersistValues || !store.IsValueRecord(record) {
 				entries = appendLengthPrefixed(entries, record)
 			}
-		})
-		if err := write(); err != nil {
+		}, func() { err = cmp.Or(err, write()) })
+		if err := cmp.Or(err, write()); err != nil {
 			return 0, err
 		}
 	}

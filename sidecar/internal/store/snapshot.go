@@ -9,8 +9,18 @@ import (
 // Snapshot calls emit with the records of one shard. The snapshot is fuzzy, because the shard is
 // unlocked periodically: to restore a consistent state, replay it followed by every record emitted
 // since Snapshot was called. emit runs with the shard locked and must not retain the record.
-func (s *Store) Snapshot(shard int, emit func(record []byte)) {
+func (s *Store) Snapshot(shard int, emit func(record []byte)) { s.SnapshotInParts(shard, emit, nil) }
+
+// SnapshotInParts is like Snapshot, and calls endPart whenever the shard is unlocked: after 256
+// entries, or about 1 MiB of them. The caller thus need not buffer a whole shard.
+func (s *Store) SnapshotInParts(shard int, emit func(record []byte), endPart func()) {
 	w := &walker{header: &command.Header{}}
+	if endPart != nil {
+		w.header.Yield = func() bool {
+			endPart()
+			return true
+		}
+	}
 	for _, t := range s.tenants.Load().all {
 		w.shard = &t.shards[shard]
 		w.mu.Lock()

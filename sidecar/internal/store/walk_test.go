@@ -1,6 +1,7 @@
 package store
 
 import (
+	"fmt"
 	"math/rand/v2"
 	"strconv"
 	"sync"
@@ -137,5 +138,23 @@ func TestListSessions_LooksUpIDWithoutScanning(t *testing.T) {
 			want == 1 && got[0].Handle != command.HandleOf(id) {
 			t.Errorf("id %q: %+v, want %d", id, got, want)
 		}
+	}
+}
+
+func TestSnapshotInParts_SplitsALargeHash(t *testing.T) {
+	fx := newFixture(t)
+	key := []byte("hash")
+	for i := range 8 << 10 {
+		fx.apply(&command.HashSet{Header: forKey(key), Pairs: [][]byte{fmt.Append(nil, i), make([]byte, 1<<10)}})
+	}
+	buffered, largest := 0, 0
+	endPart := func() {
+		largest = max(largest, buffered)
+		buffered = 0
+		fx.get("hash") // would deadlock if the shard were locked
+	}
+	fx.store.SnapshotInParts(command.ShardOfKey(key), func(record []byte) { buffered += len(record) }, endPart)
+	if endPart(); largest > 2<<20 {
+		t.Errorf("a part of a snapshot of 8 MiB has %d bytes", largest)
 	}
 }

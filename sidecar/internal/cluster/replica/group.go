@@ -82,9 +82,10 @@ type leaderState struct {
 	outgoing          map[uint64]outgoingSnapshot // by receiving server
 	verifying         *verifyRound                // nil between rounds
 	ticksWithoutLease int
-	acceptsDataLoss   bool   // see Engine.AcceptDataLoss
-	configIndex       uint64 // of the last configuration change applied in this term
-	proposedVersion   uint64 // of the last membership proposed in this term
+	recentlyApplied   [2]uint64 // the applied index at the last two whole seconds, the older first
+	acceptsDataLoss   bool      // see Engine.AcceptDataLoss
+	configIndex       uint64    // of the last configuration change applied in this term
+	proposedVersion   uint64    // of the last membership proposed in this term
 }
 
 // leadership is a period during which this server executes a group's commands.
@@ -275,6 +276,7 @@ func (g *group) tickLeader(maintenanceDue bool) {
 	g.renewLease()
 	if g.engine.ticks%maintenanceTicks == 0 {
 		g.clock.slew(g.engine.cfg.Clock())
+		g.recentlyApplied = [2]uint64{g.recentlyApplied[1], g.log.applied}
 	}
 	if maintenanceDue {
 		g.expireSnapshotSends()

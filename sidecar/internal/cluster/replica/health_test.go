@@ -90,6 +90,19 @@ func TestProbation_SickServerStallsGroupsOnlyOnce(t *testing.T) {
 	}
 }
 
+func TestStatus_ReportsReplicasThatLagByFewEntries(t *testing.T) {
+	sim := newBalancedSimulation(t, 1)
+	lagging := sim.nodes[2]
+	lagging.disk.full = true
+	for group := range Groups {
+		sim.mustExecute(sim.nodes[0], setnx(keysInGroup(group, 1)[0], 1))
+	}
+	sim.advance(6000)
+	if server, _ := sim.nodes[0].engine.Status().Server(lagging.name); server.Lagging != Groups {
+		t.Errorf("status = %+v, want all replicas to lag", server)
+	}
+}
+
 func TestProbation_DoublesAfterRelapse(t *testing.T) {
 	const base = time.Second
 	var p membership.Probation

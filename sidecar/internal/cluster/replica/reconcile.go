@@ -184,7 +184,7 @@ func (g *group) isResponsive(id uint64) bool {
 }
 
 // isHealthy reports whether a replica is responsive, consistent, and lags this leader only by the
-// entries that may be in flight.
+// entries that may be in flight. Those can be large, so their age counts as well as their number.
 func (g *group) isHealthy(id uint64) bool {
 	const maxLag = 100 // entries
 	if id == g.replicaID {
@@ -194,7 +194,7 @@ func (g *group) isHealthy(id uint64) bool {
 		return false
 	}
 	p := g.progress(id)
-	return p.State == tracker.StateReplicate && p.Match+maxLag >= g.log.applied
+	return p.State == tracker.StateReplicate && p.Match+maxLag >= g.log.applied && p.Match >= g.recentlyApplied[0]
 }
 
 // isConfigSettled reports whether a quorum has applied the configuration. No election can then need

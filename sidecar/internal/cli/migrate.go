@@ -142,6 +142,9 @@ coatcheck, and never revives one that was logged out.
 func (i *importer) run(ctx context.Context, cmd *cobra.Command, args []string) error {
 	job := migrate.Import{DryRun: i.dryRun, AllowEmpty: i.force, Progress: newProgressPrinter(cmd.ErrOrStderr())}
 	var err error
+	if job.Prefix, err = i.resolvePrefix(cmd, args...); err != nil {
+		return wrapFailure(err)
+	}
 	i.user = i.php.User
 	if job.To, err = i.dial(ctx); err != nil {
 		return err
@@ -155,9 +158,6 @@ func (i *importer) run(ctx context.Context, cmd *cobra.Command, args []string) e
 		}
 		defer source.Close()
 		job.Sources = append(job.Sources, source)
-	}
-	if job.Prefix, err = i.resolvePrefix(cmd, args...); err != nil {
-		return wrapFailure(err)
 	}
 	if !i.dryRun {
 		if job.History, err = i.loadHistory("import", i.socket, i.user, job.Prefix, i.php.Format, job.Sources); err != nil {

@@ -56,7 +56,9 @@ func (d *daemon) checkCluster(c check) {
 func checkServer(c check, s status.Server) {
 	switch {
 	case !s.Alive:
-		c.warn(fmt.Sprintf("Start it, or run `coatcheck cluster replace %s NEW` if it is lost.", s.Name), "server %s is down", s.Name)
+		c.warn(fmt.Sprintf("Start it, or run `coatcheck cluster replace %s NEW` if it is lost. "+
+			"If it is running, look in its log for rejected connections, and compare the secrets, certificates and cluster.tls_mode.",
+			s.Name), "server %s is down", s.Name)
 	case s.State == "non-member":
 		c.warn(fmt.Sprintf("Run `coatcheck cluster add %s`, or stop it.", s.Name), "server %s is running, but is not a member", s.Name)
 	case s.AwaitsOperator:

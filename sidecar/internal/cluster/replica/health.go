@@ -3,6 +3,8 @@ package replica
 import (
 	"slices"
 
+	pb "go.etcd.io/raft/v3/raftpb"
+
 	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/membership"
 )
 
@@ -66,9 +68,30 @@ func (g *group) checkHeartbeats() {
 	if g.leadership.Load() == nil || g.holdsLease() {
 		g.ticksWithoutLease = 0
 	}
-	if g.ticksWithoutLease > maxLagTicks {
-		g.endTerm()
+	if g.ticksWithoutLease > maxTicksWithoutLease {
+		g.abdicate()
 	}
+}
+
+// maxTicksWithoutLease is how long a leader waits for a quorum after its lease has expired.
+const maxTicksWithoutLease = 3
+
+// abdicate ends the term of a leader whose lease has expired. Its heartbeats may still be arriving,
+// so it tells the follower that has responded last to campaign rather than wait for them to stop.
+func (g *group) abdicate() {
+	var successor uint64
+	for _, id := range g.log.conf.GetVoters() {
+		isCandidate := id != g.replicaID && !g.follower(id).diverged
+		if isCandidate && (successor == 0 || g.follower(id).lastContact > g.follower(successor).lastContact) {
+			successor = id
+		}
+	}
+	if successor != 0 {
+		g.sendMessage(envelope{Message: &pb.Message{
+			Type: pb.MsgTimeoutNow.Enum(), From: new(g.replicaID), To: new(successor), Term: new(g.term),
+		}})
+	}
+	g.endTerm()
 }
 
 // campaignSpacingTicks separates the campaigns of successive followers, to avoid split votes.

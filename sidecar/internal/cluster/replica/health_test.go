@@ -49,6 +49,22 @@ func TestFailover_TakesLessThanOneAndAHalfSeconds(t *testing.T) {
 	}
 }
 
+// The leader's heartbeats arrive, so its followers never time out.
+func TestFailover_LeaderThatHearsNothingHandsOver(t *testing.T) {
+	for seed := range uint64(5) {
+		sim := newBalancedSimulation(t, seed)
+		sim.advance(2000 + sim.random.Int64N(100))
+		for _, other := range sim.nodes[1:] {
+			sim.blockedLinks[[2]int{other.index, 0}] = true
+		}
+		start := sim.now
+		sim.advanceUntil("the others lead all groups", func() bool { return countServedBy(sim.nodes[1:]) == Groups })
+		if elapsed := sim.now - start; elapsed > 1400 {
+			t.Errorf("seed %d: the failover took %d ms", seed, elapsed)
+		}
+	}
+}
+
 func TestProbation_SickServerStallsGroupsOnlyOnce(t *testing.T) {
 	// Each fault lasts for 3 s in every 9.
 	for name, inject := range map[string]func(*simNode){

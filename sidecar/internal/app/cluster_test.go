@@ -13,6 +13,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/coatcheck/coatcheck/sidecar/client"
 	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/membership"
@@ -68,6 +69,7 @@ func (tc *testCluster) addNode(role string) int {
 	cfg.Cluster.ClusterID = "test-cluster"
 	cfg.Cluster.Name = fmt.Sprint("node", len(tc.cfgs)+1)
 	cfg.Cluster.SecretFile = tc.secret
+	cfg.Cluster.Probation = 100 * time.Millisecond // other tests starve these nodes of CPU at times
 	tc.cfgs = append(tc.cfgs, cfg)
 	tc.apps = append(tc.apps, nil)
 	return len(tc.cfgs) - 1

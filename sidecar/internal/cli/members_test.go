@@ -51,6 +51,7 @@ func (tc *testCluster) startNode(cfg config.Config) *testNode {
 	cfg.Socket = filepath.Join(tc.t.TempDir(), "s")
 	cfg.Cluster.ClusterID = "shop"
 	cfg.Cluster.SecretFile = tc.secret
+	cfg.Cluster.Probation = 100 * time.Millisecond // other tests starve these nodes of CPU at times
 	a, err := app.Start(cfg, "test", slog.New(slog.DiscardHandler))
 	if err != nil {
 		tc.t.Fatal(err)

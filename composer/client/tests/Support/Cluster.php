@@ -28,6 +28,7 @@ final class Cluster
             $this->servers["server$n"] = Daemon::start([
                 'COATCHECK_DATA' => "$directory/server$n",
                 'COATCHECK_CLUSTER_ROLE' => 'server',
+                'COATCHECK_CLUSTER_PROBATION' => '500ms',
                 'COATCHECK_CLUSTER_NAME' => "server$n",
                 'COATCHECK_CLUSTER_SECRET_FILE' => $this->secretFile,
                 'COATCHECK_CLUSTER_BIND' => "$network.$n:7946",

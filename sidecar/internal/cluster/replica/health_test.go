@@ -8,6 +8,7 @@ import (
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/membership"
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
+	"github.com/coatcheck/coatcheck/tools/dev/check"
 )
 
 const testProbation = 30 * time.Second
@@ -104,6 +105,19 @@ func TestProbation_SickServerStallsGroupsOnlyOnce(t *testing.T) {
 			sim.awaitBalance(testProbation + 5*time.Second)
 		})
 	}
+}
+
+// After it was cut off, a server has all others on probation.
+func TestProbation_DoesNotDelayTheRemovalOfALeader(t *testing.T) {
+	sim := newSimulation(t, 1, 4, func(sim *simulation) { sim.probation = time.Hour })
+	sim.awaitConvergence()
+	sim.advance(5000)
+	leaver := sim.nodes[3]
+	for _, other := range sim.nodes[:3] {
+		leaver.engine.putOnProbation(other.id, "injected by test")
+	}
+	check.Must(t, sim.changeMembership(membership.Change{Remove: leaver.name}))
+	sim.awaitConvergence()
 }
 
 func TestStatus_ReportsReplicasThatLagByFewEntries(t *testing.T) {

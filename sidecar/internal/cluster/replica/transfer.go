@@ -83,6 +83,7 @@ func (g *group) selectLeader(now int64) uint64 {
 		candidates = slices.Concat(candidates, voters)
 		disqualifying = flagIneligible
 	}
+	mustLeave := isUrgent || !slices.Contains(g.placedServers(), e.id)
 	fallback := g.replicaID
 	for _, candidate := range candidates {
 		server := membership.ServerOf(candidate)
@@ -92,7 +93,7 @@ func (g *group) selectLeader(now int64) uint64 {
 		switch {
 		case id == g.replicaID && !isUrgent, isReady && !e.peer(server).probation.IsActive(now):
 			return id
-		case isReady && isUrgent && fallback == g.replicaID:
+		case isReady && mustLeave && fallback == g.replicaID:
 			fallback = id // to a server with a bad link, all others seem to be at fault
 		}
 	}

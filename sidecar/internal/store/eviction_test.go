@@ -348,6 +348,18 @@ func TestEviction_FollowsThePolicyForPlainValues(t *testing.T) {
 	}
 }
 
+func TestEviction_TakesTheOlderOfValuesWrittenInOneSecond(t *testing.T) {
+	fx := newFloodFixture(t, Limits{Total: floodLimit})
+	fx.fillCache(floodLimit / 4)
+	old := fx.keyspace
+	fx.keyspace.Bucket = "new"
+	fx.fillCache(3 * floodLimit)
+	fx.keyspace = old
+	if n := commandtest.Run(fx.apply, &command.CountKeys{}).Response.Count; n != 0 {
+		t.Errorf("%d old values are left", n)
+	}
+}
+
 func TestEviction_UnevictableValuesCannotBorrow(t *testing.T) {
 	fx := newFloodFixture(t, Limits{Total: floodLimit})
 	fx.fillCache(floodLimit)

@@ -1,6 +1,10 @@
 package store
 
-import "github.com/coatcheck/coatcheck/sidecar/internal/command"
+import (
+	"cmp"
+
+	"github.com/coatcheck/coatcheck/sidecar/internal/command"
+)
 
 // Eviction selects the values that may be evicted, in addition to those that were written as
 // evictable. The policies are those of Redis's maxmemory-policy.
@@ -125,12 +129,17 @@ func (sh *shard) sampleLRU() (oldest *value) {
 		sampledBuckets++
 		for range min(lruSamplesPerBucket, b.evictableCount) {
 			v := b.valueList[sh.randomIndex(b.evictableCount)]
-			if oldest == nil || v.lastAccess < oldest.lastAccess {
+			if oldest == nil || v.isOlderThan(oldest) {
 				oldest = v
 			}
 		}
 	}
 	return oldest
+}
+
+// isOlderThan orders values by their last access, and within one second by their last write.
+func (v *value) isOlderThan(other *value) bool {
+	return cmp.Or(cmp.Compare(v.lastAccess, other.lastAccess), cmp.Compare(v.revision, other.revision)) < 0
 }
 
 // randomIndex returns a pseudorandom number in [0, n). A per-shard xorshift generator (Marsaglia,

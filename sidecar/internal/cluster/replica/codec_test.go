@@ -212,8 +212,8 @@ func TestEnvelope_RejectsInvalidFields(t *testing.T) {
 func TestRestore_RejectsInvalidEntries(t *testing.T) {
 	e := newSimulation(t, 1, 1).nodes[0].engine
 	for _, record := range [][]byte{
-		appendWALEntry(nil, Groups, &pb.Entry{}),
-		appendWALEntry(nil, 0, &pb.Entry{Type: pb.EntryType(-1).Enum()}),
+		encodeWALEntry(Groups, &pb.Entry{}),
+		encodeWALEntry(0, &pb.Entry{Type: pb.EntryType(-1).Enum()}),
 	} {
 		if err := e.Restore(record); !errors.Is(err, errMalformed) {
 			t.Errorf("Restore(%x) = %v, want errMalformed", record, err)

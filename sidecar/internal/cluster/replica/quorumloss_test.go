@@ -127,7 +127,7 @@ func TestRestore_KeepsReplicasWithGapInLog(t *testing.T) {
 		for _, node := range sim.nodes[:damaged] {
 			for _, g := range node.engine.allGroups() {
 				last := g.log.lastPosition()
-				node.disk.Append(appendWALEntry(nil, g.index, &pb.Entry{Term: new(last.Term), Index: new(last.Index + 10)}))
+				node.disk.Append(encodeWALEntry(g.index, &pb.Entry{Term: new(last.Term), Index: new(last.Index + 10)}))
 			}
 			node.disk.flushed = len(node.disk.records)
 			node.kill()

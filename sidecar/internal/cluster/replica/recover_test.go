@@ -52,7 +52,7 @@ func newSurvivorJournal(uuid, server string, base position, state storeState) su
 // withEntry appends an entry, which is not known to be committed.
 func (j survivorJournal) withEntry(index, term uint64, value string) survivorJournal {
 	entry := &pb.Entry{Index: &index, Term: &term, Data: appendEntryRecord(nil, encodeSet(value))}
-	return append(j, appendWALEntry(nil, recoveredGroup, entry))
+	return append(j, encodeWALEntry(recoveredGroup, entry))
 }
 
 func (j survivorJournal) replay(state *store.Store, restoreLog func([]byte) error) (err error) {

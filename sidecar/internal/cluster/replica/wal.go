@@ -190,7 +190,7 @@ func (replica *persistedReplica) emitRecords(n int, emit func(record []byte)) {
 	emit(replica.encodeBase(n))
 	emit(encodeHardState(n, replica.hardState))
 	for _, entry := range replica.entries {
-		emit(appendWALEntry(nil, n, entry))
+		emit(encodeWALEntry(n, entry))
 	}
 }
 
@@ -222,8 +222,8 @@ func encodeHardState(n int, s *pb.HardState) []byte {
 	})
 }
 
-func appendWALEntry(b []byte, group int, e *pb.Entry) []byte {
-	return append(appendWALEntryHead(b, group, e), e.GetData()...)
+func encodeWALEntry(group int, e *pb.Entry) []byte {
+	return append(appendWALEntryHead(nil, group, e), e.GetData()...)
 }
 
 // appendWALEntryHead appends the part of an entry's record that precedes its payload.

@@ -115,30 +115,41 @@ func (e *evictor) evictSession(t *tenant, classes []command.MemoryClass) bool {
 		if victimShard == nil {
 			return false
 		}
-		if freed := victimShard.evictSession(victimClass, *e.header); freed > 0 {
+		switch freed, isStale := victimShard.evictSession(victimClass, oldest, *e.header); {
+		case freed > 0:
 			e.recordEviction(t, victimClass, freed)
 			return true
+		case !isStale:
+			exhausted[victimClass][victimShard.number] = true
 		}
-		exhausted[victimClass][victimShard.number] = true
 	}
 }
 
 // evictSession removes the least recently used session of a class as expiry does, so late writes
 // to it are fenced off. It returns the bytes freed, or 0 if that session is locked or is the one
 // that the requester is writing.
-func (sh *shard) evictSession(class command.MemoryClass, requester command.Header) (freed int64) {
+//
+// oldestUse is why the shard was selected. If a concurrent command has since used or evicted that
+// session, the selection is stale: the shard's next session may be far more recent.
+func (sh *shard) evictSession(
+	class command.MemoryClass, oldestUse int64, requester command.Header,
+) (freed int64, isStale bool) {
 	sh.mu.Lock()
 	defer sh.mu.Unlock()
 	if len(sh.lru[class]) == 0 || !sh.store.mayEvict(sh.number) {
-		return 0
+		return 0, false
 	}
 	refreshTime(&requester, sh.number)
 	victim := sh.lru[class][0]
+	if victim.usedUntil() > oldestUse {
+		sh.publishOldest(class)
+		return 0, true
+	}
 	if victim.holder.active(requester.Now) || victim.key == string(requester.Key) {
-		return 0
+		return 0, false
 	}
 	freed = int64(victim.cost)
 	sh.emitRecord(victim.removalRecord())
 	victim.drop(sh)
-	return freed
+	return freed, false
 }

@@ -231,6 +231,33 @@ func TestEviction_TakesTheLeastRecentlyUsedSession(t *testing.T) {
 	}
 }
 
+// Two commands select the same shard, and the first takes its oldest session.
+func TestEviction_ConcurrentCommandsSpareRecentSessions(t *testing.T) {
+	fx := newFloodFixture(t, Limits{})
+	ids := []string{"oldest", "older"}
+	for i := 0; len(ids) < 3; i++ {
+		if id := fmt.Sprint("recent", i); command.ShardOfKey([]byte(id)) == command.ShardOfKey([]byte("oldest")) {
+			ids = append(ids, id)
+		}
+	}
+	for _, id := range ids {
+		fx.mustVisit(id, "cart")
+	}
+	header := &command.Header{Keyspace: fx.keyspace, Key: []byte("oldest")}
+	victim, sh := fx.entry("oldest"), fx.store.shard(header)
+	e := fx.store.newEvictor(&command.Header{Keyspace: fx.keyspace, Now: fx.now, Clock: func(int) int64 {
+		if victim != nil { // the shard has been selected and locked
+			victim.drop(sh)
+			victim = nil
+		}
+		return fx.now
+	}})
+	e.evictSession(sh.tenant, []command.MemoryClass{command.ProbationarySessions})
+	if fx.hasSession(ids[1]) || !fx.hasSession(ids[2]) {
+		t.Error("the most recently used session was evicted before an older one")
+	}
+}
+
 func TestEviction_ReadsAndTouchesCountAsUses(t *testing.T) {
 	fx := newFloodFixture(t, Limits{Total: floodLimit})
 	fx.mustVisit("read", "cart")

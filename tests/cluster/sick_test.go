@@ -36,15 +36,16 @@ var serverFaults = map[string]serverFault{
 		partition([]*node{n}, n.cluster.nodesExcept(n), true, true)
 		return n.heal
 	},
-	"congested": (*node).congest,
+	"congested":        func(n *node) func() { return n.congest(1500 * ms) },
+	"mildly congested": func(n *node) func() { return n.congest(300 * ms) },
 }
 
 // congest fills the node's link with a download, as a backup does. Packets then wait in a queue of
-// 1.5 s, but few are lost.
-func (n *node) congest() (undo func()) {
+// the given length, but few are lost.
+func (n *node) congest(queue time.Duration) (undo func()) {
 	t := n.cluster.t
 	bridge, port := n.cluster.bridge, fmt.Sprintf("dev port%d root", n.index)
-	if _, err := bridge.tryRun("tc qdisc add " + port + " tbf rate 8mbit burst 16k latency 1500ms"); err != nil {
+	if _, err := bridge.tryRun(fmt.Sprintf("tc qdisc add %s tbf rate 8mbit burst 16k latency %dms", port, queue.Milliseconds())); err != nil {
 		check.SkipUnlessCI(t, "traffic shaping is unavailable: "+err.Error())
 	}
 	l, err := openSocketInNetns(n, net.Listen, n.address+":0")
@@ -179,7 +180,7 @@ func TestDiskFull_OfOneServerEvictsNothing(t *testing.T) {
 // BenchmarkFailover prints the longest session cycle through an agent when one server fails.
 func BenchmarkFailover(b *testing.B) {
 	cl := startCluster(b, config{agents: 1, netns: true})
-	for _, name := range []string{"killed", "paused", "cut off", "congested"} {
+	for _, name := range []string{"killed", "paused", "cut off", "congested", "mildly congested"} {
 		var longest []time.Duration
 		for _, sick := range cl.servers {
 			longest = append(longest, measureLongestCycle(b, cl.agents[0], func() {

@@ -49,6 +49,8 @@ func sampleMessages() map[string]any {
 		"checksum_request":  &checksumRequest{ID: 1, Shard: 2, Version: 3},
 		"checksum_report":   &item{Checksum: &checksumReport{ID: 1, ReplicaID: 2, Checksum: 3}},
 		"rebuild":           &item{Rebuild: &rebuildRequest{Term: 1, ReplicaID: 2}},
+		"ping":              &item{Ping: &ping{SentAt: 1}},
+		"pong":              &item{Pong: &ping{SentAt: 1}},
 		"wal_record": &walRecord{
 			Group: 1, ReplicaID: 2, Snapshot: metadata, Term: 3, Vote: 4, Commit: 5, Store: status,
 			ClockOffset: -6, ClockTime: 7, Founding: true, Responses: []byte("responses"), Membership: members,

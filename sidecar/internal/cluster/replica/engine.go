@@ -154,9 +154,9 @@ type Engine struct {
 	draining           bool // shedding leadership
 	hasQuarantine      bool // see MarkQuarantined
 	unloggedElections  []wonElections
-	hasCaughtUp        bool                 // see CheckCaughtUp
-	probation          membership.Probation // of this server
-	receivingUntilTick int                  // see flagReceivingSnapshot
+	hasCaughtUp        bool   // see CheckCaughtUp
+	health             health // of this server
+	receivingUntilTick int    // see flagReceivingSnapshot
 }
 
 // New returns an Engine. Call Restore, if needed, before Start.

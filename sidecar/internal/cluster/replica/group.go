@@ -287,7 +287,7 @@ func (g *group) tickLeader(maintenanceDue bool) {
 		g.maybeTransferLeadership()
 	}
 	g.tickVerification()
-	g.checkHeartbeats() // last, because it may end the term
+	g.checkLease() // last, because it may end the term
 }
 
 func (g *group) compactLog() {

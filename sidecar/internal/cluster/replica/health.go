@@ -2,6 +2,7 @@ package replica
 
 import (
 	"slices"
+	"time"
 
 	pb "go.etcd.io/raft/v3/raftpb"
 
@@ -11,58 +12,111 @@ import (
 // A server that is slow, or that comes and goes, must do no more harm than one that is dead. It
 // gives up its leaderships, and is not handed any until it has been healthy for a probation period.
 
-// maxLagTicks is how late a flush, a packet or the response to a heartbeat may be before its server
-// is put on probation. It is below the lease duration, so a leader can still transfer its groups.
-const maxLagTicks = 5
+const (
+	// toleratedDelay is how long a flush may take, and how old the latest answered ping may be. Pings
+	// are a tick apart.
+	toleratedDelay = 2 * Tick
+	// delayBudget is how much delay beyond toleratedDelay a server may cause, at once or in several
+	// incidents, before it is put on probation. Together they are shorter than the lease, so a leader
+	// can still transfer its groups.
+	delayBudget = 3 * Tick
+	// budgetRefillRatio is the time that restores one unit of the delay budget.
+	budgetRefillRatio = 100
+	// sicknessDuration is how long a server counts as sick after it has exceeded its budget.
+	sicknessDuration = 5 * time.Second
+)
+
+// health is what this server has observed of a server, which may be itself. Times are in ms.
+type health struct {
+	probation    membership.Probation
+	chargedUntil int64 // earlier delays have been charged to the budget
+	refilledAt   int64 // when the budget will be full again
+}
+
+// chargeDelay charges the budget, a token bucket, for a wait that began at since and still lasts. It
+// reports whether that exceeds the budget. Waits that overlap are charged once.
+func (h *health) chargeDelay(since, now int64) (isExceeded bool) {
+	delay := now - max(since+toleratedDelay.Milliseconds(), h.chargedUntil)
+	if delay <= 0 {
+		return false
+	}
+	h.chargedUntil = now
+	refilledAt := max(h.refilledAt, now) + delay*budgetRefillRatio
+	refilledAtIfEmpty := now + delayBudget.Milliseconds()*budgetRefillRatio
+	h.refilledAt = min(refilledAt, refilledAtIfEmpty)
+	return refilledAt > refilledAtIfEmpty
+}
+
+func (e *Engine) healthOf(server uint64) *health {
+	if server == e.id {
+		return &e.health
+	}
+	return &e.peer(server).health
+}
 
 // isEligibleToLead reports whether this server is neither draining nor on probation.
-func (e *Engine) isEligibleToLead() bool { return !e.draining && !e.probation.IsActive(e.cfg.Clock()) }
+func (e *Engine) isEligibleToLead() bool {
+	return !e.draining && !e.health.probation.IsActive(e.cfg.Clock())
+}
+
+// isFitToLead reports whether this server is neither draining nor sick. It may be on probation.
+func (e *Engine) isFitToLead() bool {
+	return !e.draining && !e.health.probation.WasExtendedWithin(e.cfg.Clock(), sicknessDuration)
+}
+
+// isTrusted reports whether another server is eligible to lead, in its own view and in this server's.
+func (e *Engine) isTrusted(server uint64) bool {
+	return e.headerOf(server).Flags&flagIneligible == 0 && !e.healthOf(server).probation.IsActive(e.cfg.Clock())
+}
+
+// flushDelay returns how much longer the flush in progress has taken than its size explains.
+func (e *Engine) flushDelay() time.Duration {
+	const minBytesPerTick = 1 << 20
+	if !e.flushing {
+		return 0
+	}
+	return time.Duration(e.flushTicks-e.flushBytes/minBytesPerTick) * Tick
+}
 
 // isDiskStalled reports whether the flush in progress is overdue, as on a full or hung disk.
-func (e *Engine) isDiskStalled() bool {
-	const minBytesPerTick = 1 << 20
-	return e.flushing && e.flushTicks >= maxLagTicks+e.flushBytes/minBytesPerTick
+func (e *Engine) isDiskStalled() bool { return e.flushDelay() >= toleratedDelay+delayBudget }
+
+// recordWait notes that this server has been waiting for a server, which may be itself, since a time in ms.
+func (e *Engine) recordWait(server uint64, since int64, cause string) {
+	if e.healthOf(server).chargeDelay(since, e.cfg.Clock()) {
+		e.putOnProbation(server, cause)
+	}
 }
 
 // putOnProbation starts or extends the probation of a server, which may be this one.
 func (e *Engine) putOnProbation(server uint64, cause string) {
 	now := e.cfg.Clock()
-	probation := &e.probation
-	if server != e.id {
-		probation = &e.peer(server).probation
-	}
+	probation := &e.healthOf(server).probation
 	if !probation.IsActive(now) {
 		e.cfg.Log.Warn("server is on probation, and is not given leadership", "server", e.nameOf(server), "cause", cause)
 	}
 	probation.Extend(now, e.cfg.Probation)
 }
 
-// checkHealth looks for a slow disk and for silent members.
+// checkHealth looks for a slow disk and for slow or broken links. A slow link still delivers
+// messages, so Raft does not notice it. Every server measures, whether or not it leads a group: if all
+// are slow, each must know it, or they would pass their groups around.
 func (e *Engine) checkHealth() {
-	if e.isDiskStalled() {
-		e.putOnProbation(e.id, "slow or full disk")
-	}
+	now := e.cfg.Clock()
+	e.recordWait(e.id, now-e.flushDelay().Milliseconds(), "slow or full disk")
+	answeredPings := []int64{now}
 	for _, server := range e.members.Servers {
-		if id := server.ID(); !e.hadContactWithin(id, maxLagTicks) && e.peer(id).lastContact != 0 {
-			e.putOnProbation(id, "no contact")
+		if id := server.ID(); id != e.id && e.peer(id).answeredPing != 0 {
+			e.recordWait(id, e.peer(id).answeredPing, "slow responses, or none")
+			answeredPings = append(answeredPings, e.peer(id).answeredPing)
 		}
 	}
+	slices.Sort(answeredPings)
+	e.recordWait(e.id, answeredPings[len(answeredPings)/2], "slow responses from most servers")
 }
 
-// checkHeartbeats looks for slow links. They still deliver messages, so Raft does not notice them.
-func (g *group) checkHeartbeats() {
-	e := g.engine
-	isLate := func(sentAt int64) bool {
-		return e.cfg.Clock()-max(sentAt, g.roleChangedAt) > maxLagTicks*Tick.Milliseconds()
-	}
-	if isLate(g.quorumAckTime()) {
-		e.putOnProbation(e.id, "slow responses from a quorum")
-	}
-	for _, id := range g.log.conf.GetVoters() {
-		if id != g.replicaID && g.isResponsive(id) && isLate(g.follower(id).ackedHeartbeat) {
-			e.putOnProbation(membership.ServerOf(id), "slow responses")
-		}
-	}
+// checkLease ends the term of a leader that cannot renew its lease.
+func (g *group) checkLease() {
 	// Ticks are counted, so that a leader that was paused gets the chance to renew its lease.
 	g.ticksWithoutLease++
 	if g.leadership.Load() == nil || g.holdsLease() {

@@ -3,6 +3,7 @@ package replica
 import (
 	"fmt"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -103,6 +104,75 @@ func TestProbation_SickServerStallsGroupsOnlyOnce(t *testing.T) {
 			}
 			sick.linkDelay = 0
 			sim.awaitBalance(testProbation + 5*time.Second)
+		})
+	}
+}
+
+// No single delay is as long as a failover, but together they are much longer.
+func TestProbation_ShortDelaysAddUp(t *testing.T) {
+	for name, inject := range map[string]func(*simNode){
+		"stuttering":       func(node *simNode) { node.pausedUntil = node.sim.now + 350 },
+		"mildly congested": func(node *simNode) { node.linkDelay = 110 },
+	} {
+		t.Run(name, func(t *testing.T) {
+			sim := newBalancedSimulation(t, 1)
+			for round := range 40 { // longer than a probation
+				inject(sim.nodes[0])
+				sim.advance(2000)
+				if served := countServedBy(sim.nodes[1:]); round >= 2 && served != Groups {
+					t.Fatalf("round %d: the healthy servers serve %d of %d groups\n%s", round, served, Groups, sim.logTail())
+				}
+			}
+		})
+	}
+}
+
+func TestProbation_ToleratesDistantZonesAndRareDelays(t *testing.T) {
+	sim := newBalancedSimulation(t, 1)
+	for _, node := range sim.nodes {
+		node.linkDelay = 30 // a round trip takes 120 ms
+	}
+	for range 4 {
+		sim.nodes[0].pausedUntil = sim.now + 200
+		sim.advance(30_000)
+		if counts := sim.leaderCounts(); slices.Min(counts) < Groups/3 {
+			t.Fatalf("leader counts are %v\n%s", counts, sim.logTail())
+		}
+	}
+}
+
+func TestProbation_UniformlySlowServersKeepTheirGroups(t *testing.T) {
+	sim := newBalancedSimulation(t, 1)
+	for _, node := range sim.nodes {
+		node.linkDelay = 80
+	}
+	sim.advance(10_000)
+	sim.log.Reset()
+	sim.advance(3 * testProbation.Milliseconds())
+	if strings.Contains(sim.log.String(), "elected leader") {
+		t.Errorf("leadership moved:\n%s", sim.logTail())
+	}
+}
+
+func TestProbation_DoesNotKeepGroupsOnASickOrDrainingServer(t *testing.T) {
+	for name, inject := range map[string]func(*simNode){
+		"congested": func(node *simNode) { node.linkDelay = 110 },
+		"draining":  func(node *simNode) { node.engine.post(func() { node.engine.draining = true }) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			sim := newBalancedSimulation(t, 1)
+			for _, node := range sim.nodes[1:] {
+				node.engine.putOnProbation(node.id, "injected by test")
+			}
+			sim.advance(7000)
+			if served := countServedBy(sim.nodes[:1]); served != Groups {
+				t.Fatalf("the only eligible server serves %d of %d groups", served, Groups)
+			}
+			inject(sim.nodes[0])
+			sim.advance(3000)
+			if served := countServedBy(sim.nodes[1:]); served != Groups {
+				t.Errorf("the others serve %d of %d groups\n%s", served, Groups, sim.logTail())
+			}
 		})
 	}
 }

@@ -63,11 +63,11 @@ func (e *Engine) applyMembership(encoded []byte) error {
 	return nil
 }
 
-// contactServers sends a packet to every connected server, with the membership if it lacks it.
+// contactServers sends a ping to every connected server, with the membership if it lacks it.
 func (e *Engine) contactServers() {
 	for _, id := range e.connected {
-		p := e.preparePacket(id)
-		if p.header.MembershipVersion < e.members.Version && !e.belongsToOtherCluster(p) {
+		e.enqueue(id, &item{Ping: &ping{SentAt: e.cfg.Clock()}})
+		if p := e.peer(id); p.header.MembershipVersion < e.members.Version && !e.belongsToOtherCluster(p) {
 			e.enqueue(id, &item{Membership: &e.members})
 		}
 	}

@@ -30,6 +30,7 @@ const (
 	flagCatchingUp                                // see Engine.CheckCaughtUp
 	flagAwaitsOperator                            // see group.awaitsOperator
 	flagHasQuarantine                             // see Engine.MarkQuarantined
+	flagUnfit                                     // must not lead: draining or sick; implies flagIneligible
 )
 
 // item is a control message, usually about one Raft group. Exactly one pointer is set. An item of a
@@ -46,6 +47,13 @@ type item struct {
 	Checksum        *checksumReport        `cbor:"9,keyasint,omitempty"`
 	Rebuild         *rebuildRequest        `cbor:"10,keyasint,omitempty"`
 	Report          *replicaReport         `cbor:"11,keyasint,omitempty"`
+	Ping            *ping                  `cbor:"12,keyasint,omitempty"`
+	Pong            *ping                  `cbor:"13,keyasint,omitempty"` // repeats a Ping
+}
+
+// ping measures the round trip to another server.
+type ping struct {
+	SentAt int64 `cbor:"1,keyasint,omitempty"` // by the sender's clock, ms
 }
 
 // position identifies a log entry.

@@ -43,10 +43,11 @@ func (m *dataMessage) size() int {
 // peer is this server's view of another server.
 type peer struct {
 	id            uint64
-	header        packetHeader         // of its latest packet
-	encodedHeader []byte               // lets handlePacket skip decoding an unchanged header
-	lastContact   int64                // ms; 0 if there was none
-	probation     membership.Probation // according to this server
+	header        packetHeader // of its latest packet
+	encodedHeader []byte       // lets handlePacket skip decoding an unchanged header
+	lastContact   int64        // ms; 0 if there was none
+	answeredPing  int64        // send time of the latest ping that it has answered, ms; 0 if none
+	health        health
 
 	outbox []byte        // encoded parts of the next packet
 	data   []dataMessage // to be sent with or after it
@@ -110,6 +111,7 @@ func (e *Engine) refreshHeader() {
 		}
 	}
 	set(flagIneligible, !e.isEligibleToLead())
+	set(flagUnfit, !e.isFitToLead())
 	set(flagHasStandaloneData, e.hasStandaloneData())
 	set(flagReceivingSnapshot, e.ticks < e.receivingUntilTick)
 	set(flagCatchingUp, !e.hasCaughtUp)
@@ -273,14 +275,24 @@ func (e *Engine) handlePacketPart(from uint64, part *replicapb.PacketPart) error
 		if _, err := decodeMessage(part.Item, &m); err != nil {
 			return err
 		}
-		if m.Membership != nil {
-			e.adoptMembership(*m.Membership)
-		} else if e.members.Exists() {
-			g := &e.groups[m.Group]
-			g.run(func() { g.handleItem(from, &m) })
-		}
+		e.handleItem(from, &m)
 	}
 	return nil
+}
+
+func (e *Engine) handleItem(from uint64, m *item) {
+	switch {
+	case m.Ping != nil:
+		e.enqueue(from, &item{Pong: m.Ping})
+	case m.Pong != nil:
+		p := e.peer(from)
+		p.answeredPing = min(max(p.answeredPing, m.Pong.SentAt), e.cfg.Clock())
+	case m.Membership != nil:
+		e.adoptMembership(*m.Membership)
+	case e.members.Exists():
+		g := &e.groups[m.Group]
+		g.run(func() { g.handleItem(from, m) })
+	}
 }
 
 func (g *group) handleItem(from uint64, m *item) {

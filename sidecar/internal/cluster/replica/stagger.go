@@ -42,8 +42,7 @@ func (g *group) isInFastestQuorum(id uint64) bool {
 	voters := g.log.conf.GetVoters()
 	candidates := slices.DeleteFunc(slices.Clone(voters), func(voter uint64) bool {
 		server := membership.ServerOf(voter)
-		return voter == g.replicaID || !e.isAlive(server) || g.follower(voter).diverged ||
-			e.headerOf(server).Flags&flagIneligible != 0 || e.peer(server).probation.IsActive(e.cfg.Clock())
+		return voter == g.replicaID || !e.isAlive(server) || g.follower(voter).diverged || !e.isTrusted(server)
 	})
 	needed := len(voters) / 2
 	if len(candidates) < needed || len(g.log.conf.GetVotersOutgoing()) > 0 {

@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -83,21 +84,28 @@ func (g *group) selectLeader(now int64) uint64 {
 		candidates = slices.Concat(candidates, voters)
 		disqualifying = flagIneligible
 	}
+	if !e.isFitToLead() { // so will one that is on probation
+		disqualifying = flagUnfit
+	}
 	mustLeave := isUrgent || !slices.Contains(g.placedServers(), e.id)
-	fallback := g.replicaID
+	// To a server with a bad link, all others seem to be at fault, so it must go by what they report.
+	var reportedEligible, onProbation uint64
 	for _, candidate := range candidates {
 		server := membership.ServerOf(candidate)
 		id := replicaOnServer(server, voters)
+		flags := e.headerOf(server).Flags
 		isReady := id != g.replicaID && g.isHealthy(id) && now-g.follower(id).lastContact < aliveTicks*Tick.Milliseconds() &&
-			e.headerOf(server).Flags&disqualifying == 0
+			flags&disqualifying == 0
 		switch {
-		case id == g.replicaID && !isUrgent, isReady && !e.peer(server).probation.IsActive(now):
+		case id == g.replicaID && !isUrgent, isReady && e.isTrusted(server):
 			return id
-		case isReady && mustLeave && fallback == g.replicaID:
-			fallback = id // to a server with a bad link, all others seem to be at fault
+		case isReady && mustLeave && flags&flagIneligible == 0:
+			reportedEligible = cmp.Or(reportedEligible, id)
+		case isReady && mustLeave:
+			onProbation = cmp.Or(onProbation, id)
 		}
 	}
-	return fallback
+	return cmp.Or(reportedEligible, onProbation, g.replicaID)
 }
 
 // advanceTransfer hands leadership to the target once all local commands have committed and the

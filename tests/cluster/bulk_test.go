@@ -70,11 +70,13 @@ func checkBulkWrites(t *testing.T, writers int, write bulkWriter) {
 	const electionsMetric = "coatcheck_cluster_elections_total"
 	duration := 18 * time.Second
 	maxLatency := 1500 * ms // as if a server had been killed
-	if testing.Short() {    // other suites compete for the CPU
+	probation := defaultProbation
+	if testing.Short() { // other suites compete for the CPU, and a starved server rightly hands over its groups
+		probation = shortProbation
 		maxLatency = 3 * time.Second
 		duration = 3 * time.Second
 	}
-	cl := startCluster(t, config{netns: true, php: true, agents: 2, settings: "[memory]\nlimit = '1GiB'\n"})
+	cl := startCluster(t, config{netns: true, php: true, agents: 2, probation: probation, settings: "[memory]\nlimit = '1GiB'\n"})
 	for _, n := range cl.nodes {
 		n.limitBandwidth(100_000_000 / 8)
 	}

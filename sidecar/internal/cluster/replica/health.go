@@ -20,8 +20,6 @@ const (
 	// incidents, before it is put on probation. Together they are shorter than the lease, so a leader
 	// can still transfer its groups.
 	delayBudget = 3 * Tick
-	// budgetRefillRatio is the time that restores one unit of the delay budget.
-	budgetRefillRatio = 100
 	// sicknessDuration is how long a server counts as sick after it has exceeded its budget.
 	sicknessDuration = 5 * time.Second
 )
@@ -33,18 +31,19 @@ type health struct {
 	refilledAt   int64 // when the budget will be full again
 }
 
-// chargeDelay charges the budget, a token bucket, for a wait that began at since and still lasts. It
-// reports whether that exceeds the budget. Waits that overlap are charged once.
-func (h *health) chargeDelay(since, now int64) (isExceeded bool) {
-	delay := now - max(since+toleratedDelay.Milliseconds(), h.chargedUntil)
-	if delay <= 0 {
+// chargeDelay charges the budget for a wait that began at since and still lasts, and reports whether
+// that exceeds it. Waits that overlap are charged once. The budget is a token bucket, which refills in
+// refillTime without delays.
+func (h *health) chargeDelay(since, now int64, refillTime time.Duration) (isExceeded bool) {
+	delayedSince := max(since+toleratedDelay.Milliseconds(), h.chargedUntil)
+	if delayedSince >= now {
 		return false
 	}
+	refillMillis := refillTime.Milliseconds()
+	debt := max(h.refilledAt-delayedSince, 0) + (now-delayedSince)*refillMillis/delayBudget.Milliseconds()
 	h.chargedUntil = now
-	refilledAt := max(h.refilledAt, now) + delay*budgetRefillRatio
-	refilledAtIfEmpty := now + delayBudget.Milliseconds()*budgetRefillRatio
-	h.refilledAt = min(refilledAt, refilledAtIfEmpty)
-	return refilledAt > refilledAtIfEmpty
+	h.refilledAt = now + min(debt, refillMillis)
+	return debt > refillMillis
 }
 
 func (e *Engine) healthOf(server uint64) *health {
@@ -83,7 +82,7 @@ func (e *Engine) isDiskStalled() bool { return e.flushDelay() >= toleratedDelay+
 
 // recordWait notes that this server has been waiting for a server, which may be itself, since a time in ms.
 func (e *Engine) recordWait(server uint64, since int64, cause string) {
-	if e.healthOf(server).chargeDelay(since, e.cfg.Clock()) {
+	if e.healthOf(server).chargeDelay(since, e.cfg.Clock(), e.cfg.Probation) {
 		e.putOnProbation(server, cause)
 	}
 }

@@ -3,10 +3,10 @@ package cluster
 import (
 	"context"
 	"fmt"
+	"math/bits"
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/membership"
 	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/replica"
 	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/routing"
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
@@ -131,21 +131,8 @@ func (ex *Executor) Do(ctx context.Context, c command.Command) (command.Result, 
 	case command.Local:
 		return command.Result{}, fmt.Errorf("%v must be executed in the local store", c.Op())
 	}
-	if properties.Atomic && spansGroups(command.ShardsOf(c)) {
+	if properties.Atomic && bits.OnesCount64(groupsOf(c)) > 1 {
 		return command.Result{}, command.ErrCrossGroup
 	}
 	return ex.executeWithRetry(ctx, c)
-}
-
-func spansGroups(shards command.ShardSet) bool {
-	first := -1
-	for shard := range shards.All() {
-		if first < 0 {
-			first = shard
-		}
-		if membership.GroupOf(shard) != membership.GroupOf(first) {
-			return true
-		}
-	}
-	return false
 }

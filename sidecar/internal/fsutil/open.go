@@ -140,7 +140,7 @@ func readLink(dir *os.File, name string) (l link, target string, err error) {
 	if err != nil {
 		return l, "", err
 	}
-	l.users = []int{int(entry.Uid), ownerOf(parent)}
+	l.users = []int{int(entry.Uid), OwnerOf(parent)}
 	if isShared(parent) {
 		l.users = append(l.users, anyUser)
 	}
@@ -159,9 +159,9 @@ func checkLinks(target *os.File, links []link) error {
 	}
 	for _, l := range links {
 		for _, user := range l.users {
-			if user != 0 && user != ownerOf(info) {
+			if user != 0 && user != OwnerOf(info) {
 				return fmt.Errorf("%w the symbolic link %q, which leads to %q of user %d; if that is intended, pass the target instead",
-					ErrUntrusted, l.path, target.Name(), ownerOf(info))
+					ErrUntrusted, l.path, target.Name(), OwnerOf(info))
 			}
 		}
 	}
@@ -234,15 +234,16 @@ func ResolveTrusted(path string) (string, error) {
 		if err != nil {
 			return "", err
 		}
-		isForeign := ownerOf(info) != 0 && ownerOf(info) != os.Geteuid()
+		isForeign := OwnerOf(info) != 0 && OwnerOf(info) != os.Geteuid()
 		if isForeign || isShared(info) {
-			return "", fmt.Errorf("%w %q (user %d, mode %04o)", ErrUntrusted, current, ownerOf(info), info.Mode().Perm())
+			return "", fmt.Errorf("%w %q (user %d, mode %04o)", ErrUntrusted, current, OwnerOf(info), info.Mode().Perm())
 		}
 	}
 	return resolved, nil
 }
 
-func ownerOf(info fs.FileInfo) int { return int(info.Sys().(*syscall.Stat_t).Uid) }
+// OwnerOf returns the UID of the owner of a file.
+func OwnerOf(info fs.FileInfo) int { return int(info.Sys().(*syscall.Stat_t).Uid) }
 
 // isShared reports whether users other than the owner can change a file, or replace the entries of a
 // directory.

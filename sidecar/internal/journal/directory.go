@@ -60,14 +60,14 @@ func (d directory) revokeVolumeGroup() error {
 	if err != nil {
 		return err
 	}
-	if ownerOf(info) != os.Geteuid() || !isGroupShared(info) || info.Mode()&worldWritable != 0 {
+	if fsutil.OwnerOf(info) != os.Geteuid() || !isGroupShared(info) || info.Mode()&worldWritable != 0 {
 		return nil
 	}
 	volume, err := os.Stat(d.Name() + "/..") // not filepath.Dir, which ignores symbolic links
 	if err != nil {
 		return err
 	}
-	if ownerOf(volume) != 0 || !isGroupShared(volume) || groupOf(volume) != groupOf(info) {
+	if fsutil.OwnerOf(volume) != 0 || !isGroupShared(volume) || groupOf(volume) != groupOf(info) {
 		return nil
 	}
 	if err := d.Chmod(".", 0o700); err != nil {
@@ -92,7 +92,7 @@ func (d directory) checkOwners() error {
 	if err != nil {
 		return err
 	}
-	euid, owner, mode := os.Geteuid(), ownerOf(info), info.Mode()
+	euid, owner, mode := os.Geteuid(), fsutil.OwnerOf(info), info.Mode()
 	switch {
 	case owner != 0 && owner != euid:
 		return fmt.Errorf("%s belongs to user %d, who can replace its files, and the daemon runs as user %d: "+
@@ -111,15 +111,13 @@ func (d directory) checkOwners() error {
 		if err != nil {
 			return err
 		}
-		if owner := ownerOf(info); owner != 0 && owner != euid {
+		if owner := fsutil.OwnerOf(info); owner != 0 && owner != euid {
 			return fmt.Errorf("%s belongs to user %d, and the daemon runs as user %d: remove it, "+
 				"or chown it to the daemon's user", d.path(e.Name()), owner, euid)
 		}
 	}
 	return err
 }
-
-func ownerOf(info fs.FileInfo) int { return int(info.Sys().(*syscall.Stat_t).Uid) }
 
 func (d directory) path(name string) string { return filepath.Join(d.Name(), name) }
 

@@ -66,9 +66,9 @@ type replica struct {
 	leaderState
 
 	// Follower state.
-	heartbeatTerm   uint64 // of the latest heartbeat
-	heartbeatSentAt int64  // its timestamp, on the clock of that term's leader
-	catchUp         catchUpMode
+	heartbeatTerm   uint64            // of the latest heartbeat
+	heartbeatSentAt int64             // its timestamp, on the clock of that term's leader
+	offeredIndex    uint64            // of the latest snapshot that the leader has offered; see lacksCompactedEntries
 	incoming        *incomingSnapshot // nil unless a snapshot is being received
 }
 
@@ -181,7 +181,7 @@ func (g *group) stopRaft() {
 	g.role = raft.StateFollower
 	g.leader = raft.None
 	g.incoming = nil
-	g.catchUp = catchUpFromLog
+	g.offeredIndex = 0
 }
 
 // discardReplica stops the replica and drops its log. Its ID is not reused.

@@ -7,6 +7,7 @@ import (
 	pb "go.etcd.io/raft/v3/raftpb"
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/membership"
+	"github.com/coatcheck/coatcheck/tools/dev/check"
 )
 
 // Raft protects a leader only until a voter's term advances, which any message of a later term
@@ -37,6 +38,23 @@ func TestLeases_LaterTermDoesNotReleaseVotes(t *testing.T) {
 			}
 		})
 	}
+}
+
+// A command that was admitted in one term must not be applied, and so replicated, in a later one.
+func TestLeadership_WaitsForCommandsOfEarlierTerm(t *testing.T) {
+	sim := newBalancedSimulation(t, 1)
+	leader, _ := sim.leaderOf(0)
+	g := &leader.engine.groups[0]
+	earlier, err := g.beginCommand(leader.clock())
+	check.Must(t, err)
+	leader.engine.post(g.abdicate)
+	sim.advanceUntil("it is elected again", func() bool { return g.role == raft.StateLeader && g.term > earlier.term })
+	sim.advance(1000)
+	if g.leadership.Load() != nil {
+		t.Error("the leader accepts commands while one of an earlier term is running")
+	}
+	g.endCommand()
+	sim.advanceUntil("it holds the lease", g.holdsLease)
 }
 
 // The target of a transfer campaigns late, and the old leader never learns of it.

@@ -83,7 +83,7 @@ func (g *group) handleStateChange(s *raft.SoftState, hard *pb.HardState) {
 	g.roleChangedAt = g.engine.cfg.Clock()
 	if hard != nil && hard.GetTerm() != g.term {
 		g.term = hard.GetTerm()
-		g.catchUp = catchUpFromLog // the next leader may still have the entries
+		g.offeredIndex = 0 // the next leader may still have the entries
 	}
 	g.leader = s.Lead
 	if g.role == raft.StateLeader {
@@ -259,6 +259,10 @@ func (g *group) applyConfChange(e *pb.Entry) error {
 func (g *group) maybeActivateLeader() {
 	if g.role != raft.StateLeader || g.termStartIndex == 0 || g.log.applied < g.termStartIndex ||
 		g.leadership.Load() != nil {
+		return
+	}
+	// A stalled command was admitted under an earlier leadership, and its client may have moved on.
+	if g.activeCommands.Load() > 0 {
 		return
 	}
 	g.proposePending() // records left over from an earlier term mark the replica diverged

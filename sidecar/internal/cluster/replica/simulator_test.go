@@ -578,7 +578,7 @@ func (sim *simulation) pendingConvergence() string {
 				return fmt.Sprintf("node %d has no replica of group %d yet", node.index, n)
 			}
 			if g.replicaID != id || g.isDiverged() || g.incoming != nil || g.log.applied != last ||
-				leader.log.applied != last || g.catchUp != catchUpFromLog {
+				leader.log.applied != last || g.lacksCompactedEntries() {
 				return fmt.Sprintf("group %d on node %d: ID %x (want %x), diverged %v, receiving snapshot %v, applied %d of %d; leader %d: %v",
 					n, node.index, g.replicaID, id, g.isDiverged(), g.incoming != nil, g.log.applied, last,
 					sim.nodeByID(leader.replicaID).index, leader.raft.Status())

@@ -45,6 +45,16 @@ type outgoingSnapshot struct {
 	answered    snapshotRequest // the latest, without Applied
 }
 
+// lacksCompactedEntries reports whether the leader has offered a snapshot in place of entries that
+// this replica still lacks. They may have been on their way when it did.
+func (g *group) lacksCompactedEntries() bool { return g.offeredIndex > g.log.hardState.GetCommit() }
+
+// needsSnapshot reports whether the replica should install its leader's snapshot. A leader that is
+// not active yet may itself have diverged.
+func (g *group) needsSnapshot() bool {
+	return g.lacksCompactedEntries() || g.isDiverged() && g.notice.Term == g.term
+}
+
 // tickIncomingSnapshot starts, retries or aborts a snapshot transfer as needed.
 func (g *group) tickIncomingSnapshot() {
 	now := g.engine.cfg.Clock()
@@ -53,9 +63,7 @@ func (g *group) tickIncomingSnapshot() {
 	switch in := g.incoming; {
 	case g.raft == nil:
 	case in == nil:
-		// A leader that is not active yet may itself have diverged.
-		needsSnapshot := g.catchUp == catchUpFromSnapshot || g.isDiverged() && g.notice.Term == g.term
-		if hasLeader && needsSnapshot && !g.engine.isDiskStalled() &&
+		if hasLeader && g.needsSnapshot() && !g.engine.isDiskStalled() &&
 			g.engine.countGroups(func(g *group) bool { return g.incoming != nil }) < maxIncomingSnapshots {
 			g.incoming = &incomingSnapshot{id: uint64(now), term: g.term, lastProgress: now}
 			g.requestSnapshotChunk()
@@ -147,6 +155,9 @@ func (g *group) handleSnapshotChunk(from uint64, chunk *snapshotChunk) {
 	in.lastProgress = now
 	in.data = append(in.data, chunk.Data...)
 	switch {
+	case shard == 0 && !g.needsSnapshot(): // the quorum may be counting on the store as it is
+		g.closeIncomingSnapshot()
+		return
 	case uint64(len(in.data)) < chunk.ShardSize:
 	case shard < shardsPerGroup:
 		if shard == 0 { // the store is inconsistent with the log until the transfer completes
@@ -186,8 +197,8 @@ func (g *group) finishSnapshotInstall(encoded []byte) error {
 	g.persistReplica()
 	g.closeIncomingSnapshot()
 	g.engine.metrics.snapshotsInstalled.Inc()
-	if g.catchUp == catchUpFromSnapshot {
-		g.catchUp = catchUpFromLog
+	if g.lacksCompactedEntries() {
+		g.offeredIndex = 0
 		err := g.raft.Step(&pb.Message{
 			Type: pb.MsgSnap.Enum(), From: new(g.leader), To: new(g.replicaID), Term: new(g.term),
 			Snapshot: metadata.toBase().snapshot(),

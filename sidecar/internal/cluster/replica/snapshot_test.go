@@ -9,6 +9,8 @@ import (
 	"testing"
 	"time"
 
+	pb "go.etcd.io/raft/v3/raftpb"
+
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 	"github.com/coatcheck/coatcheck/sidecar/internal/store"
 )
@@ -126,7 +128,7 @@ func TestSnapshot_SkipsOlderEntries(t *testing.T) {
 	node.start()
 	g := &node.engine.groups[0]
 	g.leader = leader.engine.groups[0].replicaID
-	g.catchUp = catchUpFromSnapshot
+	g.offeredIndex = leader.engine.groups[0].log.applied
 	sim.maxDelay = 50
 	node.engine.peer(leader.id).lastContact = node.clock()
 	node.engine.post(g.tickIncomingSnapshot) // before the first heartbeat
@@ -137,6 +139,21 @@ func TestSnapshot_SkipsOlderEntries(t *testing.T) {
 		t.Error("deleted key reappeared")
 	}
 	sim.assertReplicasEqual()
+}
+
+// The leader offers a snapshot while the entries that the replica lacked are still on their way.
+// Installing it would make the replica diverge while the quorum counts on it.
+func TestSnapshot_IsNotInstalledByAReplicaThatHasCaughtUp(t *testing.T) {
+	sim := newSimulation(t, 1, 3)
+	sim.awaitConvergence()
+	leader, others := sim.leaderOf(0)
+	from, g := &leader.engine.groups[0], &others[0].engine.groups[0]
+	offer := newRaftMessage(pb.MsgSnap, from, g, from.term)
+	offer.Snapshot = from.log.base().snapshot()
+	g.engine.post(func() { g.step(leader.id, envelope{Message: offer}) })
+	if sim.advanceUpTo(2000, g.isDiverged) {
+		t.Error("the replica has begun to install the snapshot")
+	}
 }
 
 // Latency is high enough for chunk requests to be retried.

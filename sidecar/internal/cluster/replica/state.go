@@ -37,11 +37,3 @@ func consistentUpTo(ahead position) storeStatus {
 func (s storeStatus) isOverwrittenBy(entry position) bool {
 	return s.State == storeConsistent && entry.Index <= s.Ahead.Index && entry.Term > s.Ahead.Term
 }
-
-// catchUpMode describes how a follower obtains the entries that it lacks.
-type catchUpMode uint8
-
-const (
-	catchUpFromLog      catchUpMode = iota
-	catchUpFromSnapshot             // the leader has compacted the entries
-)

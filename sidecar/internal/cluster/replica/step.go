@@ -133,9 +133,9 @@ func (g *group) admit(m *envelope) bool {
 		g.leadershipOffer.term = m.GetTerm()
 		return !g.isDiverged()
 	case pb.MsgSnap: // carries no data; the replica pulls the snapshot
-		g.catchUp = catchUpFromSnapshot
+		g.offeredIndex = m.GetSnapshot().GetMetadata().GetIndex()
 		g.tickIncomingSnapshot()
-		return false
+		return !g.lacksCompactedEntries() // Raft then only responds with its commit index
 	case pb.MsgProp, pb.MsgReadIndex, pb.MsgReadIndexResp, pb.MsgTransferLeader, pb.MsgForgetLeader:
 		return false // never sent between servers
 	}

@@ -24,7 +24,6 @@ final class ThrowsTagsTest extends TestCase
         'SemaphoreStore' => ['__construct'],
         'SessionPass' => ['process'],
         'SessionRegistry' => ['__construct'],
-        'StampedeProtection' => ['__construct'],
         'StatusCommand' => ['__construct'],
         'TagAwarePoolsPass' => ['process', 'resolveClass'],
     ];

@@ -9,7 +9,6 @@ use Coatcheck\Client\ClientInterface;
 use Coatcheck\Client\KeyValueInterface;
 use Coatcheck\Exception as CoatcheckException;
 use Coatcheck\TooLargeException;
-use Psr\Log\LoggerInterface;
 use Symfony\Component\Cache\CacheItem;
 use Symfony\Component\Cache\Marshaller\DefaultMarshaller;
 use Symfony\Component\Cache\Marshaller\MarshallerInterface;
@@ -29,9 +28,6 @@ trait CoatcheckAdapterTrait
     private MarshallerInterface $marshaller;
     private bool $hasDefaultMarshaller;
 
-    /** The $beta of the latest get(). Older Symfony releases do not pass it to the wrapper. */
-    private ?float $beta = null;
-
     /**
      * @param array<string, mixed> $options see Client::connect()
      *
@@ -40,13 +36,6 @@ trait CoatcheckAdapterTrait
     public static function createConnection(string $dsn, array $options = []): ClientInterface
     {
         return Client::connect($dsn, $options);
-    }
-
-    /** @throws \Psr\Cache\InvalidArgumentException if the key or $beta is invalid */
-    public function get(string $key, callable $callback, ?float $beta = null, ?array &$metadata = null): mixed
-    {
-        $this->beta = $beta;
-        return parent::get($key, $callback, $beta, $metadata);
     }
 
     /** Does nothing, because the daemon removes expired items. */
@@ -70,19 +59,6 @@ trait CoatcheckAdapterTrait
         $this->namespacePrefix = $root === '' ? '' : "$root:";
         $this->marshaller = $marshaller ?? new DefaultMarshaller();
         $this->hasDefaultMarshaller = $this->marshaller::class === DefaultMarshaller::class;
-        $protection = new StampedeProtection($client, "$name@computing");
-        $this->setCallbackWrapper(static function (
-            callable $callback,
-            CacheItem $item,
-            bool &$save,
-            self $pool,
-            \Closure $setMetadata,
-            ?LoggerInterface $logger = null,
-        ) use ($protection): mixed {
-            // getId() is accessible in every release that has sub-namespaces.
-            $id = method_exists($pool, 'withSubNamespace') ? $pool->getId($item->getKey()) : $item->getKey();
-            return $protection->compute($id, $pool->beta === INF, $callback, $item, $save, $pool, $setMetadata, $logger);
-        });
         return $name;
     }
 

@@ -46,6 +46,12 @@ final class Actor
         }
     }
 
+    /** Returns how many events that match a glob pattern have been signaled. */
+    public function count(string $pattern): int
+    {
+        return count(glob("$this->events-$pattern"));
+    }
+
     /** Lets another request run, from $event until it signals $until. */
     public function yield(string $event, string $until): void
     {

@@ -78,7 +78,7 @@ final class DifferentialKernel extends Kernel
                 'tagged' => ['adapter' => "{$adapter}_tag_aware", 'provider' => $dsn, 'public' => true],
             ]],
         ]);
-        $container->extension('coatcheck', ['session' => ['prefix' => 'shop']]);
+        $container->extension('coatcheck', ['session' => ['prefix' => 'shop', 'lock_wait' => 2]]);
         $services = $container->services();
         if (self::VERSION_ID >= 60100) {
             $container->extension('framework', ['semaphore' => $dsn]);

@@ -116,6 +116,16 @@ return [
         }, [$a->plain, $a->tagged]),
     ],
 
+    'slow callback runs once' => array_fill(0, 4, static fn (Actor $a) => [
+        $a->plain->get('slow', static function () use ($a): string {
+            $a->signal('computation ' . getmypid());
+            usleep(1_500_000);
+            return 'result';
+        }),
+        $a->count('computation *'),
+    ]),
+
+    // As with file sessions, the first two requests wait for each other. Here lock_wait ends that.
     'callback needs the session of a waiter' => [
         static function (Actor $a): array {
             $a->session->start();

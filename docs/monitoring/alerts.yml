@@ -38,6 +38,13 @@ groups:
         annotations:
           summary: "The journal's disk does not respond"
           description: "A write or an fsync has not returned for over 5s. Check the disk and the kernel log."
+      - alert: CoatcheckUnsupportedRedisCommand
+        # increase() misses the first request, which creates the series.
+        expr: increase(coatcheck_resp_unsupported_total[1h]) > 0 or (coatcheck_resp_unsupported_total > 0 unless coatcheck_resp_unsupported_total offset 1h)
+        labels: {severity: warning}
+        annotations:
+          summary: "A client has sent the unsupported Redis {{ $labels.kind }} {{ $labels.name }}"
+          description: "The feature that needs it fails. Keep Redis for it, or use coatcheck's framework drivers."
       - alert: CoatcheckSnapshotsFailing
         expr: increase(coatcheck_journal_failures_total{operation="snapshot"}[1h]) > 0
         labels: {severity: warning}

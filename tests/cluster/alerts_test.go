@@ -53,6 +53,15 @@ func TestAlerts_ServerFailures(t *testing.T) {
 		"Down", "MemberDown", "UnderReplicated", "RebalancingStuck")
 }
 
+func TestAlerts_UnsupportedRedisCommand(t *testing.T) {
+	check.Slow(t)
+	t.Parallel()
+	cl := startCluster(t, config{})
+	monitor := newAlertMonitor(cl)
+	harness.DialRedis(t, cl.servers[0].Path("resp")).Do("SADD", "k", "v")
+	monitor.checkAlerts("a single unsupported command", "UnsupportedRedisCommand")
+}
+
 func TestAlerts_PowerFailure(t *testing.T) {
 	check.Slow(t)
 	t.Parallel()

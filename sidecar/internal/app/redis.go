@@ -26,7 +26,6 @@ func (f *frontend) startRedis() error {
 		return nil
 	})
 	connections := redis.NewConnectionLimit(f.cfg.Limits.Connections)
-	metrics := redis.NewMetrics(f.registry)
 	for _, e := range endpoints {
 		password, err := readRedisPassword(e)
 		if err != nil {
@@ -53,7 +52,7 @@ func (f *frontend) startRedis() error {
 			Batching:     f.cfg.Cluster.Enabled(),
 			Version:      f.version,
 			Log:          f.log,
-			Metrics:      metrics,
+			Metrics:      f.reporter.redis,
 		}, listener, f.backend.locker)
 		servers = append(servers, s)
 		f.runComponent(e.Setting, s.Serve)

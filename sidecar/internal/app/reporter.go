@@ -8,6 +8,7 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 	"github.com/coatcheck/coatcheck/sidecar/internal/config"
 	"github.com/coatcheck/coatcheck/sidecar/internal/fastcgi"
+	"github.com/coatcheck/coatcheck/sidecar/internal/server/redis"
 	"github.com/coatcheck/coatcheck/sidecar/internal/status"
 )
 
@@ -25,6 +26,7 @@ type reporter struct {
 	pool        *fastcgi.Pool          // nil without an fpm address
 	connections func() int             // of all tenant sockets
 	clients     func() []status.Client // of all tenant sockets
+	redis       *redis.Metrics         // nil without a Redis endpoint
 	history     history
 }
 
@@ -33,6 +35,9 @@ func newReporter(b *backend, connections func() int, clients func() []status.Cli
 	r := &reporter{environment: b.environment, backend: b, source: b.local, connections: connections, clients: clients}
 	if b.cfg.Cluster.IsAgent() {
 		r.source = b.executor
+	}
+	if len(b.cfg.RedisEndpoints()) > 0 {
+		r.redis = redis.NewMetrics(b.registry)
 	}
 	if !b.cfg.FPM.IsZero() {
 		r.pool = &fastcgi.Pool{Address: b.cfg.FPM.String(), StatusAddress: b.cfg.FPMStatus.String()}

@@ -31,6 +31,9 @@ func (r *reporter) addDetails(ctx context.Context, report *status.Report) {
 			d.Sockets = append(d.Sockets, t.Socket)
 		}
 	}
+	if r.redis != nil {
+		d.UnsupportedRedis = r.redis.Unsupported()
+	}
 	d.Problems = listProblems(report)
 	metrics, err := r.registry.Gather() // returns what it could gather even on failure
 	if err != nil {
@@ -199,6 +202,9 @@ func listProblems(report *status.Report) []string {
 	if pool := report.Pool; pool != nil && pool.Workers != nil && pool.Queue > 0 {
 		add("%s requests are queued for a php-fpm worker, and %s are waiting for a lock.",
 			status.FormatCount(pool.Queue), status.FormatCount(report.Waiters))
+	}
+	if unsupported := report.Details.UnsupportedRedis; len(unsupported) > 0 {
+		add("Redis clients have sent unsupported commands since startup: %v. Keep Redis for the features that need them.", unsupported)
 	}
 	if cluster != nil && cluster.MembersError != "" {
 		add("The state of the servers is unknown: %s.", cluster.MembersError)

@@ -94,6 +94,7 @@ func (d *daemon) check(r *Report, options Options) {
 		d.checkMemory(r.begin("memory", subject))
 		d.checkDisk(r.begin("disk", subject))
 		d.checkTraffic(r.begin("traffic", subject))
+		d.checkRedis(r.begin("redis", subject))
 	}
 	d.checkVersion(r.begin("version", subject), options.Version)
 	d.checkCluster(r.begin("cluster", subject))
@@ -233,6 +234,15 @@ func (d *daemon) checkTraffic(c check) {
 		c.warn("Load a page that starts a session, and run coatcheck doctor again. If nothing changes, the application "+
 			"overrides the handler: check its session driver, .user.ini and the web server's PHP_VALUE.",
 			"no session was opened since the daemon started %s ago", d.uptime())
+	}
+}
+
+// checkRedis reports only problems, because most daemons have no Redis endpoint.
+func (d *daemon) checkRedis(c check) {
+	if unsupported := d.detailed.Details.UnsupportedRedis; len(unsupported) > 0 {
+		c.warn("Keep Redis for the features that need them, such as queues and tags, or use coatcheck's framework drivers. "+
+			"The daemon's log names the tenant and the client.",
+			"clients have sent unsupported commands in %s: %v", d.uptime(), unsupported)
 	}
 }
 

@@ -136,6 +136,8 @@ type Details struct {
 	History        []Sample `json:"history"`          // the last hour, oldest first
 	Sockets        []string `json:"sockets"`          // of all tenants
 	Clients        []Client `json:"clients"`
+
+	UnsupportedRedis UnsupportedRequests `json:"unsupported_redis,omitempty"` // since startup
 }
 
 // The values of Client.Product.

@@ -40,7 +40,7 @@ func compareAuth(t *testing.T, ours, theirs string) {
 		if args[0] == "HELLO" && r.Kind != '-' {
 			return string(r.Kind) // the fields identify the server
 		}
-		return strings.Replace(r.String(), "HELLO <proto> ", "HELLO ", 1) // added in Redis 7.2
+		return strings.Replace(abridgeUnknown(r).String(), "HELLO <proto> ", "HELLO ", 1) // added in Redis 7.2
 	}
 	for _, script := range authScripts {
 		actual, control := dial(t, ours), dial(t, theirs)

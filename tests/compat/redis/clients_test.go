@@ -88,7 +88,7 @@ func TestRedisCLI(t *testing.T) {
 		for command, want := range map[string]string{
 			"-n 3 set k v":            "OK",
 			"-n 3 --scan --pattern *": "k",
-			"foo":                     "ERR unknown command 'foo', with args beginning with:",
+			"foo":                     "UNSUPPORTED unknown command 'foo'; coatcheck supports only strings, hashes and expiry",
 			"info keyspace":           "# Keyspace\ndb3:keys=1,expires=0,avg_ttl=0",
 		} {
 			run(t, "redis-cli", "-s", e.resp, "-n", "3", "set", "k", "v")

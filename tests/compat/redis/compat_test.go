@@ -4,6 +4,7 @@ import (
 	"flag"
 	"fmt"
 	"math/rand/v2"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -57,8 +58,20 @@ var unordered = map[string]bool{"keys": false, "hkeys": false, "hvals": false, "
 // clockTolerance is the allowed difference between the TTLs that the servers report.
 const clockTolerance = 2 * time.Second
 
+var unknownPattern = regexp.MustCompile(`^(?:ERR|UNSUPPORTED) (unknown \w+ '[^']*')`)
+
+// abridgeUnknown removes the prefix of the error for an unknown command. A later Redis may have the
+// command, so the endpoint uses a prefix for which clients throw.
+func abridgeUnknown(r harness.Reply) harness.Reply {
+	if match := unknownPattern.FindStringSubmatch(r.Text); match != nil && r.Kind == '-' {
+		r.Text = match[1]
+	}
+	return r
+}
+
 // equivalent reports whether two replies mean the same to a client.
 func equivalent(args []string, want, got harness.Reply) bool {
+	want, got = abridgeUnknown(want), abridgeUnknown(got)
 	command := strings.ToLower(args[0])
 	if pairs, ok := unordered[command]; ok {
 		want, got = sortReply(want, pairs), sortReply(got, pairs)
@@ -69,7 +82,7 @@ func equivalent(args []string, want, got harness.Reply) bool {
 		tolerance = int64(clockTolerance / time.Second)
 	case "pttl":
 		tolerance = clockTolerance.Milliseconds()
-	case "scan":
+	case "scan", "hscan":
 		return equivalentScan(want, got)
 	}
 	if tolerance > 0 && want.Kind == ':' && got.Kind == ':' && parseInt(want) > 0 {
@@ -285,6 +298,7 @@ var cases = map[string]string{
 		hget {h a|h x|x a|h}
 		hmget {h a b c|x a b|h}
 		{hgetall|hkeys|hvals|hlen} {h|x|}
+		hscan {h 0|h 0 match a*|h 0 count 1|x 0|h a|h 0 count 0|h 0 type string|h}
 		hexists {h a|h x|x a}
 		hincrby h n {5|-7|a}
 		hset h t text big 9223372036854775807
@@ -297,6 +311,7 @@ var cases = map[string]string{
 		set s v
 		{hset s f v|hmset s f v|hincrby s f 1|hget s f|hmget s f|hdel s f|hexists s f}
 		{hgetall|hkeys|hvals|hlen} s
+		hscan s 0
 		expire h 100
 		hset h z 1
 		hdel h a "" c d z`,

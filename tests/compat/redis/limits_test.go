@@ -16,11 +16,12 @@ import (
 
 func TestLimits_CommandSize(t *testing.T) {
 	e := startEndpoint(t, "redis.max_arguments = 16", "limits.max_frame = '64KiB'")
+	const tooLarge = "-LIMIT the command is too large (limits.max_frame, redis.max_arguments)\r\n"
 	for sent, want := range map[string]string{
-		"*17\r\n":                       "-ERR Protocol error: invalid multibulk length\r\n",
-		"*2\r\n$3\r\nGET\r\n$65537\r\n": "-ERR Protocol error: invalid bulk length\r\n",
-		harness.Command("SET", strings.Repeat("k", 40<<10), strings.Repeat("v", 40<<10)): "-ERR Protocol error: the command is too large\r\n",
-		"not a command\x00\r\n*x\r\n": "-ERR unknown command 'not', with args beginning with: 'a' 'command' \r\n-ERR Protocol error: invalid multibulk length\r\n",
+		"*17\r\n":                       tooLarge,
+		"*2\r\n$3\r\nGET\r\n$65537\r\n": tooLarge,
+		harness.Command("SET", strings.Repeat("k", 40<<10), strings.Repeat("v", 40<<10)): tooLarge,
+		"not a command\x00\r\n*x\r\n": "-UNSUPPORTED unknown command 'not'; coatcheck supports only strings, hashes and expiry\r\n-ERR Protocol error: invalid multibulk length\r\n",
 	} {
 		c := dial(t, e.resp)
 		c.Send(sent)
@@ -32,10 +33,10 @@ func TestLimits_CommandSize(t *testing.T) {
 	value40KiB := strings.Repeat("v", 40<<10)
 	c.expect(`
 		set k ` + value40KiB + ` → +OK
-		append k ` + value40KiB + ` → -ERR string exceeds maximum allowed size (proto-max-bulk-len)
+		append k ` + value40KiB + ` → -LIMIT string exceeds limits.max_frame
 		multi → +OK
 		set k ` + value40KiB + ` → +QUEUED
-		set k ` + value40KiB + ` → -ERR the transaction is too large (limits.max_frame, redis.max_arguments)
+		set k ` + value40KiB + ` → -LIMIT the transaction is too large (limits.max_frame, redis.max_arguments)
 		exec → -EXECABORT Transaction discarded because of previous errors.`)
 }
 
@@ -52,7 +53,7 @@ func TestCrossProtocolHTTPRequest_IsRejected(t *testing.T) {
 func TestLimits_ReplySize(t *testing.T) {
 	e := startEndpoint(t, "redis.max_reply = '64KiB'")
 	c := dial(t, e.resp)
-	tooLarge := "-ERR reply exceeds redis.max_reply; request less data per command"
+	tooLarge := "-LIMIT reply exceeds redis.max_reply; request less data per command"
 	for i := range 200 {
 		c.Do("SET", fmt.Sprintf("key:%d:%s", i, strings.Repeat("k", 400)), "v")
 		c.Do("HSET", "h", fmt.Sprint(i), strings.Repeat(fmt.Sprint(i, " "), 200))

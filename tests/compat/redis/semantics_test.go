@@ -70,7 +70,7 @@ func TestDelEx(t *testing.T) {
 		delex k IFNE w → :1
 		delex k ifeq → -ERR wrong number of arguments for 'delex' command
 		delex k foo v → -ERR syntax error
-		delex k ifdeq 0123456789abcdef → -ERR IFDEQ and IFDNE are not supported: use IFEQ or IFNE`)
+		delex k ifdeq 0123456789abcdef → -UNSUPPORTED IFDEQ and IFDNE are not supported: use IFEQ or IFNE`)
 }
 
 // TestSetIfEq tests SET with IFEQ against the Valkey 8.1 and Redis 8.4 documentation.
@@ -102,7 +102,7 @@ func TestSetIfEq(t *testing.T) {
 
 func TestInvalidKeyLength_IsRejected(t *testing.T) {
 	c := dial(t, startEndpoint(t).resp)
-	invalidKey := "-ERR key length must be between 1 and 65535 bytes"
+	invalidKey := "-LIMIT key length must be between 1 and 65535 bytes"
 	c.expect(`
 		set "" v → ` + invalidKey + `
 		get "" → ` + invalidKey + `
@@ -129,7 +129,7 @@ func TestUnsupportedScript_IsRejected(t *testing.T) {
 		{"SCRIPT", "LOAD", "return 1"},
 	} {
 		got := c.Do(command...).String()
-		for _, word := range []string{"-ERR this script is not supported", "DELIFEQ", "coatcheck/symfony"} {
+		for _, word := range []string{"-UNSUPPORTED this script is not supported", "DELIFEQ", "coatcheck/symfony"} {
 			if !strings.Contains(got, word) {
 				t.Errorf("%v: %s lacks %q", command, got, word)
 			}
@@ -139,7 +139,7 @@ func TestUnsupportedScript_IsRejected(t *testing.T) {
 		exists k → :0
 		rename a b → -ERR no such key
 		multi → +OK
-		keys * → -ERR Command not allowed inside a transaction
+		keys * → -UNSUPPORTED this command cannot be queued after MULTI
 		exec → -EXECABORT Transaction discarded because of previous errors.`)
 }
 
@@ -204,7 +204,7 @@ func TestMultiKeyCommands_SpanBatches(t *testing.T) {
 		t.Errorf("DEL of missing keys = %s, want :0", got)
 	}
 	many[1_500] = ""
-	if got := call("DEL"); !strings.HasPrefix(got, "-ERR") {
+	if got := call("DEL"); !strings.HasPrefix(got, "-LIMIT") {
 		t.Errorf("DEL with an invalid key = %s, want an error", got)
 	}
 }

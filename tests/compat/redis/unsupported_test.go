@@ -3,6 +3,9 @@ package redis
 import (
 	"crypto/sha1"
 	"fmt"
+	"os/exec"
+	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
@@ -37,6 +40,47 @@ func sendUnsupported(c *harness.Redis) map[[2]string]float64 {
 		{"command", "other"}:       3,
 		{"script", digest}:         2,
 		{"transaction", "keys"}:    1,
+	}
+}
+
+// phpredis returns false for a reply with the prefix ERR, and most callers take that for a result.
+func TestRejections_ThrowInClientsAndFrameworks(t *testing.T) {
+	requirePHP(t, hasPHPRedis, "the redis extension")
+	requirePHP(t, "exit(stream_resolve_include_path('Predis/autoload.php') ? 0 : 1);", "Debian's php-predis")
+	e := startEndpoint(t, "limits.max_frame = '64KiB'", "redis.max_reply = '64KiB'", "redis.max_arguments = 5000")
+	args := []string{"-d", "error_reporting=E_ALL & ~E_DEPRECATED", "php/rejections.php", e.resp}
+	supported := dial(t, e.resp).Do("COMMAND", "LIST").Elements
+	for _, command := range dial(t, harness.StartRedis(t)).Do("COMMAND", "LIST").Elements {
+		isSupported := slices.ContainsFunc(supported, func(r harness.Reply) bool { return r.Text == command.Text })
+		if isSubcommand := strings.Contains(command.Text, "|"); !isSupported && !isSubcommand {
+			args = append(args, command.Text)
+		}
+	}
+	if !slices.Contains(args, "sadd") {
+		t.Fatalf("the unsupported commands are %q", args)
+	}
+	if got := run(t, "php", args...); got != "done" {
+		t.Error(got)
+	}
+}
+
+func TestUnsupported_IsNamedByDoctorAndStatusPage(t *testing.T) {
+	d := harness.NewDaemon(t, "resp = 'unix:DIR/resp'\n")
+	d.Start()
+	const want = "sadd (2), client|kill (1), config|set (1), keys after MULTI (1)"
+	if page := d.AdminGet("/"); strings.Contains(page, "unsupported") {
+		t.Error("the status page reports a problem before any request")
+	}
+	c := d.Redis()
+	for _, command := range []string{"SADD k v", "SADD k v", "CLIENT KILL x", "CONFIG SET a b", "MULTI", "KEYS k"} {
+		c.Do(strings.Fields(command)...)
+	}
+	if page := d.AdminGet("/"); !strings.Contains(page, want) {
+		t.Errorf("the status page lacks %q:\n%s", want, page)
+	}
+	report, err := exec.Command(harness.Binary, "doctor", "--socket", d.Socket()).CombinedOutput()
+	if err == nil || !regexp.MustCompile(`warning +redis .*`+regexp.QuoteMeta(want)).Match(report) {
+		t.Errorf("doctor does not warn of %q: %v\n%s", want, err, report)
 	}
 }
 

@@ -4,9 +4,9 @@ import "runtime"
 
 // Errors that abort or prevent a long-running command.
 const (
-	errStopping     errorReply = "ERR command aborted: the daemon is stopping"
-	errDisconnected errorReply = "ERR command aborted: the client disconnected"
-	errLongPattern  errorReply = "ERR pattern exceeds 1024 bytes"
+	errStopping     errorReply = "ABORTED the daemon is stopping"
+	errDisconnected errorReply = "ABORTED the client disconnected"
+	errLongPattern  errorReply = "LIMIT pattern exceeds 1024 bytes"
 )
 
 // yieldOrAbort lets other connections run; long-running commands must call it periodically. If the

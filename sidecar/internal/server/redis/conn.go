@@ -220,13 +220,24 @@ func (c *conn) AppendCloseReason(err error) {
 	case timedOut && c.PartialSince.IsZero():
 		return
 	case timedOut:
-		err = fmt.Errorf("timed out after %v waiting for the rest of the command", time.Since(c.PartialSince).Round(time.Second))
+		err = errorReply(fmt.Sprintf("LIMIT timed out after %v waiting for the rest of the command", time.Since(c.PartialSince).Round(time.Second)))
 		fallthrough
 	default:
 		c.s.cfg.Metrics.malformed.Inc()
 		c.Warn("connection closed: protocol error", "error", err)
 	}
-	c.w.fail(errorReply("ERR " + err.Error()))
+	c.w.fail(closeReply(err))
+}
+
+func closeReply(err error) errorReply {
+	var reply errorReply
+	switch {
+	case errors.As(err, &reply):
+		return reply
+	case errors.Is(err, server.ErrInputBufferFull):
+		return errorReply("LIMIT " + err.Error())
+	}
+	return errorReply("ERR " + err.Error())
 }
 
 func (c *conn) serveCommand(args [][]byte) {
@@ -336,7 +347,7 @@ func (c *conn) admit(cmd *commandSpec, args [][]byte) errorReply {
 	switch {
 	case cmd == nil:
 		c.reportUnsupportedCommand(printable(args[0]))
-		return unknownCommand(args)
+		return unknownCommand(args[0])
 	case !cmd.acceptsArgCount(len(args)):
 		return wrongArity(cmd.name)
 	case !c.authenticated && !cmd.has(flagNoAuth):

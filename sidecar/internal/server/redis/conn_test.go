@@ -81,7 +81,7 @@ func TestServe_ReportsExecutorErrors(t *testing.T) {
 		command.ErrCrossGroup:                               "-CROSSSLOT ",
 		fmt.Errorf("disk: %w", command.ErrReadOnly):         "-MISCONF ",
 		fmt.Errorf("disk: %w", command.ErrNotDurable):       "-CLUSTERDOWN ",
-		errors.New("something else"):                        "-ERR ",
+		errors.New("something else"):                        "-FAILED ",
 	} {
 		c := newTestConnWithExecutor(t, failingExecutor{err})
 		for _, command := range []string{

@@ -35,7 +35,6 @@ const (
 	errExecAbort         errorReply = "EXECABORT Transaction discarded because of previous errors."
 	errInvalidCursor     errorReply = "ERR invalid cursor"
 	errFull              errorReply = "OOM command not allowed when used memory > 'maxmemory'."
-	errLongString        errorReply = "ERR string exceeds maximum allowed size (proto-max-bulk-len)"
 	errScriptArg         errorReply = "ERR Lua redis lib command arguments must be strings or integers"
 	errNX                errorReply = "ERR NX and XX, GT or LT options at the same time are not compatible"
 	errGTLT              errorReply = "ERR GT and LT options at the same time are not compatible"
@@ -44,12 +43,15 @@ const (
 	errNotIntProto       errorReply = "ERR Protocol version is not an integer or out of range"
 )
 
-// These errors are specific to coatcheck.
+// These errors are specific to coatcheck. Where Redis would have succeeded, the prefix must not be
+// ERR: phpredis returns false for that, which callers take for a result, and throws for others.
 const (
-	errKeyLength         errorReply = "ERR key length must be between 1 and 65535 bytes"
-	errLargeReply        errorReply = "ERR reply exceeds redis.max_reply; request less data per command"
-	errNotInMulti        errorReply = "ERR Command not allowed inside a transaction"
-	errDigestUnsupported errorReply = "ERR IFDEQ and IFDNE are not supported: use IFEQ or IFNE"
+	errLongString        errorReply = "LIMIT string exceeds limits.max_frame"
+	errLargeCommand      errorReply = "LIMIT the command is too large (limits.max_frame, redis.max_arguments)"
+	errKeyLength         errorReply = "LIMIT key length must be between 1 and 65535 bytes"
+	errLargeReply        errorReply = "LIMIT reply exceeds redis.max_reply; request less data per command"
+	errNotInMulti        errorReply = "UNSUPPORTED this command cannot be queued after MULTI"
+	errDigestUnsupported errorReply = "UNSUPPORTED IFDEQ and IFDNE are not supported: use IFEQ or IFNE"
 )
 
 // reasonErrors maps the store's rejection reasons to Redis errors.
@@ -59,7 +61,7 @@ var reasonErrors = map[command.Reason]errorReply{
 	command.TooLong:       errLongString,
 	command.WrongType:     errWrongType,
 	command.NotFloat:      errNotFloat,
-	command.WriteTooLarge: "ERR the command changes more data than a cluster can replicate at once; split it, or raise limits.max_frame",
+	command.WriteTooLarge: "LIMIT the command changes more data than a cluster can replicate at once; split it, or raise limits.max_frame",
 	command.NotFinite:     "ERR increment would produce NaN or Infinity",
 }
 
@@ -76,7 +78,7 @@ func resultError(r *command.Result) errorReply {
 	if e, ok := reasonErrors[r.Reason]; ok {
 		return e
 	}
-	return errorReply("ERR command rejected: " + r.Reason.String())
+	return errorReply("FAILED command rejected: " + r.Reason.String())
 }
 
 // executorError converts an executor error to a Redis error. CLUSTERDOWN means that the outcome is
@@ -96,7 +98,7 @@ func executorError(err error) errorReply {
 	case errors.Is(err, command.ErrReadOnly):
 		return errorReply("MISCONF " + err.Error())
 	}
-	return errorReply("ERR " + err.Error())
+	return errorReply("FAILED " + err.Error())
 }
 
 // execAborted returns the error for a transaction that was discarded before execution.
@@ -126,18 +128,11 @@ func printable(b []byte) string {
 	}, string(b[:min(len(b), maxEchoBytes)]))
 }
 
-// unknownCommand formats the error as Redis does, quoting the name and the leading arguments.
-func unknownCommand(args [][]byte) errorReply {
-	var argsPrefix strings.Builder
-	for _, arg := range args[1:] {
-		if argsPrefix.Len() >= maxEchoBytes {
-			break
-		}
-		fmt.Fprintf(&argsPrefix, "'%s' ", printable(arg))
-	}
-	return errorReply(fmt.Sprintf("ERR unknown command '%s', with args beginning with: %s", printable(args[0]), argsPrefix.String()))
+// unknownCommand also rejects names that Redis 7.0 lacks, because later versions and modules have more.
+func unknownCommand(name []byte) errorReply {
+	return errorReply(fmt.Sprintf("UNSUPPORTED unknown command '%s'; coatcheck supports only strings, hashes and expiry", printable(name)))
 }
 
 func unknownSubcommand(container string, sub []byte) errorReply {
-	return errorReply(fmt.Sprintf("ERR unknown subcommand '%s'. Try %s HELP.", printable(sub), strings.ToUpper(container)))
+	return errorReply(fmt.Sprintf("UNSUPPORTED unknown subcommand '%s' of %s", printable(sub), strings.ToUpper(container)))
 }

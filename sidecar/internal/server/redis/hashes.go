@@ -1,6 +1,9 @@
 package redis
 
 import (
+	"slices"
+	"strconv"
+
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 	"github.com/coatcheck/coatcheck/sidecar/internal/store"
 )
@@ -63,6 +66,46 @@ func (c *conn) replyFieldValues(values [][]byte) {
 			return
 		}
 	}
+}
+
+// runHScan handles HSCAN key cursor [MATCH pattern] [COUNT n]. It returns all matching fields in the
+// first iteration, as Redis does for a small hash.
+func runHScan(c *conn, args [][]byte) errorReply {
+	if _, err := strconv.ParseUint(string(args[2]), 10, 64); err != nil {
+		return errInvalidCursor
+	}
+	o, errReply := parseScanOptions(args[3:])
+	if errReply != "" {
+		return errReply
+	}
+	if o.typeName != nil {
+		return errSyntax
+	}
+	g, errReply := compileGlob(o.pattern)
+	if errReply != "" {
+		return errReply
+	}
+	cmd := &command.HashGetAll{Header: command.ForKey(c.keyspace, args[1])}
+	if _, errReply := c.doChecked(cmd); errReply != "" {
+		return errReply
+	}
+	hash := &cmd.Response
+	fields, _, errReply := c.filterByPattern(g, slices.Clone(hash.Fields))
+	if errReply != "" {
+		return errReply
+	}
+	c.w.array(2)
+	c.w.bulkString("0")
+	c.w.array(2 * len(fields))
+	for _, field := range fields {
+		i, _ := slices.BinarySearch(hash.Fields, field) // the fields are sorted
+		c.w.bulkString(field)
+		c.w.bulk(hash.Values[i])
+		if c.shouldAbortReply() {
+			break
+		}
+	}
+	return ""
 }
 
 func replyHGetAll(c *conn, req *call) {

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
+	"github.com/coatcheck/coatcheck/sidecar/internal/status"
 	"github.com/coatcheck/coatcheck/sidecar/internal/store"
 )
 
@@ -98,8 +99,8 @@ func (c *conn) keyspaceInfo() (lines []any, errReply errorReply) {
 }
 
 func runConfigSet(c *conn, _ [][]byte) errorReply {
-	c.reportUnsupported(kindCommand, "config|set")
-	return "ERR CONFIG SET is not supported: edit the daemon's configuration file instead"
+	c.reportUnsupported(status.UnsupportedCommand, "config|set")
+	return "UNSUPPORTED CONFIG SET is not supported: edit the daemon's configuration file instead"
 }
 
 func runConfigGet(c *conn, args [][]byte) errorReply {

@@ -58,11 +58,11 @@ func TestPattern_EnforcesMaxLength(t *testing.T) {
 	longest := "*" + strings.Repeat("a", maxPattern-1)
 	for _, test := range []struct{ in, want string }{
 		{encode("KEYS", longest), "*1\r\n"},
-		{encode("KEYS", longest+"a"), "-ERR pattern exceeds 1024 bytes\r\n"},
+		{encode("KEYS", longest+"a"), "-LIMIT pattern exceeds 1024 bytes\r\n"},
 		{encode("SCAN", "0", "MATCH", longest), "*2\r\n$1\r\n0\r\n*1\r\n"},
-		{encode("SCAN", "0", "MATCH", longest+"a"), "-ERR pattern exceeds 1024 bytes\r\n"},
+		{encode("SCAN", "0", "MATCH", longest+"a"), "-LIMIT pattern exceeds 1024 bytes\r\n"},
 		{encode("CONFIG", "GET", "SAV[a-f]", longest, "sav*"), "*2\r\n$4\r\nsave\r\n$0\r\n\r\n"},
-		{encode("CONFIG", "GET", "save", longest+"a"), "-ERR pattern exceeds 1024 bytes\r\n"},
+		{encode("CONFIG", "GET", "save", longest+"a"), "-LIMIT pattern exceeds 1024 bytes\r\n"},
 	} {
 		if got := c.feed(test.in); !strings.HasPrefix(got, test.want) {
 			t.Errorf("%.40q: %.200q, want %q", test.in, got, test.want)
@@ -96,7 +96,7 @@ func TestClose_AbortsSlowCommand(t *testing.T) {
 	s, path := startServer(t)
 	c := startSlowCommands(t, s, path)
 	mustClose(t, s)
-	if got := c.readUntilClosed(); !strings.HasSuffix(got, "-ERR command aborted: the daemon is stopping\r\n") {
+	if got := c.readUntilClosed(); !strings.HasSuffix(got, "-ABORTED the daemon is stopping\r\n") {
 		t.Errorf("replies = %q, want a shutdown error", got)
 	}
 }

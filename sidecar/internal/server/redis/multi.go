@@ -5,6 +5,7 @@ import (
 	"unsafe"
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
+	"github.com/coatcheck/coatcheck/sidecar/internal/status"
 )
 
 // transaction holds the commands queued since MULTI. Its methods accept a nil receiver, which means
@@ -50,11 +51,11 @@ func (c *conn) queue(cmd *commandSpec, args [][]byte) errorReply {
 	switch {
 	case cmd.has(flagNoMulti):
 		t.markAborted()
-		c.reportUnsupported(kindTransaction, cmd.name)
+		c.reportUnsupported(status.UnsupportedTransaction, cmd.name)
 		return errNotInMulti
 	case t.bytes+size > c.in.limits.size || len(t.calls) >= c.in.limits.args:
 		t.markAborted()
-		return "ERR the transaction is too large (limits.max_frame, redis.max_arguments)"
+		return "LIMIT the transaction is too large (limits.max_frame, redis.max_arguments)"
 	}
 	cloned := make([][]byte, len(args))
 	for i, arg := range args {

@@ -89,12 +89,12 @@ func (r *reader) beginCommand() error {
 	return nil
 }
 
-// limitError reports an oversized length field. Redis words this differently before AUTH.
+// limitError reports an oversized length field. Before AUTH, the limits are those of Redis.
 func (r *reader) limitError(field string) error {
 	if r.limits == unauthenticatedLimits {
 		return protocolError("unauthenticated " + field)
 	}
-	return protocolError("invalid " + field)
+	return errLargeCommand
 }
 
 // readArgument reads one argument with its header.
@@ -110,13 +110,16 @@ func (r *reader) readArgument() error {
 		if err != nil {
 			return err
 		}
-		if n < 0 || n > r.limits.size {
+		if n < 0 {
+			return protocolError("invalid bulk length")
+		}
+		if n > r.limits.size {
 			return r.limitError("bulk length")
 		}
 		r.bulkLen = n
 	}
 	if r.pos-r.start+r.bulkLen > r.limits.size {
-		return protocolError("the command is too large")
+		return errLargeCommand
 	}
 	end := r.pos + r.bulkLen + 2
 	if end > len(r.buf) {

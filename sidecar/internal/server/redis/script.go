@@ -19,7 +19,7 @@ type script struct {
 }
 
 // errUnsupportedScript rejects an unrecognized script and suggests native alternatives.
-const errUnsupportedScript errorReply = "ERR this script is not supported. Supported scripts are compare-and-delete, compare-and-expire and Laravel's add. " +
+const errUnsupportedScript errorReply = "UNSUPPORTED this script is not supported. Supported scripts are compare-and-delete, compare-and-expire and Laravel's add. " +
 	"Use DELIFEQ key value, SET with NX or IFEQ, or MULTI instead. For Symfony's lock store, install coatcheck/symfony"
 
 // knownScripts maps normalized source to implementations. It covers the locking scripts of the

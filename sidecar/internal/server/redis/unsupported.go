@@ -1,6 +1,7 @@
 package redis
 
 import (
+	"cmp"
 	"slices"
 	"strings"
 	"sync"
@@ -9,13 +10,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/loglimit"
-)
-
-// Values of the label "kind".
-const (
-	kindCommand     = "command"
-	kindScript      = "script"
-	kindTransaction = "transaction" // a supported command that cannot be queued after MULTI
+	"github.com/coatcheck/coatcheck/sidecar/internal/status"
 )
 
 const (
@@ -30,14 +25,19 @@ const (
 // feature is something that a client requested and the endpoint does not support.
 type feature struct{ kind, name string }
 
+type featureUse struct {
+	count int
+	log   loglimit.Limiter
+}
+
 // unsupportedTracker counts unsupported requests and rate-limits the log for each feature, so that
 // a frequent one cannot hide a rare one. It is safe for concurrent use.
 type unsupportedTracker struct {
 	requests *prometheus.CounterVec
 
 	mu      sync.Mutex // guards the fields below
-	limits  map[feature]*loglimit.Limiter
-	scripts int // number of script names in limits
+	uses    map[feature]*featureUse
+	scripts int // number of script names in uses
 }
 
 func newUnsupportedTracker(r prometheus.Registerer) *unsupportedTracker {
@@ -45,27 +45,42 @@ func newUnsupportedTracker(r prometheus.Registerer) *unsupportedTracker {
 		Name: "coatcheck_resp_unsupported_total",
 		Help: "Requests for unsupported Redis commands and scripts, by kind and name.",
 	}, []string{"kind", "name"})
-	requests.WithLabelValues(kindCommand, otherName) // export the metric from the start
+	requests.WithLabelValues(status.UnsupportedCommand, otherName) // export the metric from the start
 	r.MustRegister(requests)
-	return &unsupportedTracker{requests: requests, limits: make(map[feature]*loglimit.Limiter)}
+	return &unsupportedTracker{requests: requests, uses: make(map[feature]*featureUse)}
 }
 
 // countRequest counts one request and returns the log limiter for its feature.
 func (t *unsupportedTracker) countRequest(f feature) *loglimit.Limiter {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if f.kind == kindScript && t.limits[f] == nil {
+	if f.kind == status.UnsupportedScript && t.uses[f] == nil {
 		if t.scripts < maxScriptNames {
 			t.scripts++
 		} else {
 			f.name = otherName
 		}
 	}
-	if t.limits[f] == nil {
-		t.limits[f] = new(loglimit.Limiter)
+	if t.uses[f] == nil {
+		t.uses[f] = new(featureUse)
 	}
+	t.uses[f].count++
 	t.requests.WithLabelValues(f.kind, f.name).Inc()
-	return t.limits[f]
+	return &t.uses[f].log
+}
+
+// Unsupported returns the unsupported requests since startup, the most frequent first.
+func (m *Metrics) Unsupported() (requests status.UnsupportedRequests) {
+	t := m.unsupported
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for f, use := range t.uses {
+		requests = append(requests, status.UnsupportedRequest{Kind: f.kind, Name: f.name, Count: use.count})
+	}
+	slices.SortFunc(requests, func(a, b status.UnsupportedRequest) int {
+		return cmp.Or(b.Count-a.Count, cmp.Compare(a.Kind, b.Kind), cmp.Compare(a.Name, b.Name))
+	})
+	return requests
 }
 
 // reportUnsupported logs and counts an error that the application may be ignoring.
@@ -87,16 +102,16 @@ func (c *conn) reportUnsupportedCommand(name string) {
 	if !slices.Contains(unsupportedCommands, name) {
 		name = otherName
 	}
-	c.reportUnsupported(kindCommand, name)
+	c.reportUnsupported(status.UnsupportedCommand, name)
 }
 
 // reportUnsupportedScript names a script by its digest, because its text may embed secrets.
 func (c *conn) reportUnsupportedScript(text []byte) {
 	d := digestOf(text)
-	c.reportUnsupported(kindScript, string(d[:scriptNameLength]))
+	c.reportUnsupported(status.UnsupportedScript, string(d[:scriptNameLength]))
 }
 
-// unsupportedCommands lists the commands of Redis 7.0 that the endpoint lacks.
+// unsupportedCommands lists the commands of Redis 7.0 that the endpoint lacks, and some later ones.
 var unsupportedCommands = strings.Fields(`
 	acl asking bgrewriteaof bgsave bitcount bitfield bitfield_ro bitop bitpos blmove blmpop blpop
 	brpop brpoplpush bzmpop bzpopmax bzpopmin client|caching client|getredir client|help client|kill
@@ -104,7 +119,7 @@ var unsupportedCommands = strings.Fields(`
 	client|unpause cluster command|getkeys command|getkeysandflags command|help config|help
 	config|rewrite copy debug dump eval_ro evalsha_ro expiretime failover fcall fcall_ro function
 	geoadd geodist geohash geopos georadius georadius_ro georadiusbymember georadiusbymember_ro
-	geosearch geosearchstore getbit getrange hincrbyfloat hrandfield hscan hsetnx hstrlen lastsave
+	geosearch geosearchstore getbit getrange hincrbyfloat hrandfield hsetnx hstrlen lastsave
 	latency lcs lindex linsert llen lmove lmpop lolwut lpop lpos lpush lpushx lrange lrem lset ltrim
 	memory migrate module monitor move object pexpiretime pfadd pfcount pfdebug pfmerge pfselftest
 	psubscribe psync publish pubsub punsubscribe readonly readwrite replconf replicaof restore
@@ -117,4 +132,5 @@ var unsupportedCommands = strings.Fields(`
 	zmpop zmscore zpopmax zpopmin zrandmember zrange zrangebylex zrangebyscore zrangestore zrank
 	zrem zremrangebylex zremrangebyrank zremrangebyscore zrevrange zrevrangebylex zrevrangebyscore
 	zrevrank zscan zscore zunion zunionstore
+	hexpire hexpireat hgetdel hgetex hpersist hpexpire hpexpireat hpttl hsetex httl msetex waitaof
 `)

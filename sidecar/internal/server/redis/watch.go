@@ -12,7 +12,7 @@ const (
 	// watchOverhead is the bookkeeping cost of a watched key, in bytes.
 	watchOverhead = 128
 
-	errTooManyWatches errorReply = "ERR too many watched keys: the limit is 4096 keys and " +
+	errTooManyWatches errorReply = "LIMIT too many watched keys: the limit is 4096 keys and " +
 		"limits.max_frame bytes per connection; use UNWATCH"
 )
 

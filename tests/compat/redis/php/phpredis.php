@@ -31,9 +31,6 @@ sort($found);
 assert_same('scan', ['h', 'n'], $found);
 assert_same('info', 0, $redis->info()['connected_slaves']);
 assert_same('client', true, $redis->client('setname', 'me'));
-assert_same('an unknown command', false, $redis->lPush('list', 'v'));
-$error = rtrim($redis->getLastError(), " \0");
-assert_same('last error', "ERR unknown command 'LPUSH', with args beginning with: 'list' 'v'", $error);
 
 $redis->setOption(Redis::OPT_SERIALIZER, Redis::SERIALIZER_PHP);
 assert_same('set of an array', true, $redis->set('array', ['a' => [1, 2.5, null]]));

@@ -8,6 +8,7 @@ use Coatcheck\Client\ClientInterface;
 use Coatcheck\Client\SessionOptions;
 use Coatcheck\Laravel\Cache\CoatcheckRepository;
 use Coatcheck\Laravel\Cache\CoatcheckStore;
+use Coatcheck\Laravel\Console\AboutSection;
 use Coatcheck\Laravel\Console\LocksCommand;
 use Coatcheck\Laravel\Console\StatusCommand;
 use Coatcheck\Laravel\RateLimiting\AtomicRateLimiter;
@@ -20,6 +21,7 @@ use Illuminate\Cache\CacheManager;
 use Illuminate\Cache\RateLimiter;
 use Illuminate\Console\Scheduling\EventMutex as SchedulerMutex;
 use Illuminate\Contracts\Events\Dispatcher;
+use Illuminate\Foundation\Console\AboutCommand;
 use Illuminate\Foundation\Http\Events\RequestHandled;
 use Illuminate\Routing\Route;
 use Illuminate\Session\SessionManager;
@@ -69,6 +71,9 @@ final class CoatcheckServiceProvider extends ServiceProvider
     {
         $this->publishes([self::CONFIG => $this->app->configPath('coatcheck.php')], 'coatcheck-config');
         $this->commands([StatusCommand::class, LocksCommand::class]);
+        if (class_exists(AboutCommand::class) && $this->app->runningInConsole()) { // Laravel 9.21 or later
+            AboutCommand::add('coatcheck', AboutSection::class);
+        }
         $this->app->booted(WorkerHooks::register(...));
         $this->app->terminating(function (): void {
             if ($this->app->resolved(CoatcheckSessionHandler::class)) {

@@ -12,8 +12,13 @@ use Coatcheck\Laravel\CoatcheckServiceProvider;
 use Coatcheck\Laravel\Tests\Support\LaravelTestCase;
 use Illuminate\Cache\Events\CacheHit;
 use Illuminate\Console\Application as Artisan;
+use Illuminate\Contracts\Foundation\MaintenanceMode;
 use Illuminate\Filesystem\Filesystem;
+use Illuminate\Foundation\Application;
+use Illuminate\Foundation\Console\AboutCommand;
+use Illuminate\Foundation\FileBasedMaintenanceMode;
 use Illuminate\Foundation\PackageManifest;
+use Illuminate\Support\Composer;
 use Illuminate\Support\ServiceProvider;
 use Symfony\Component\Console\Tester\CommandTester;
 
@@ -160,6 +165,27 @@ final class ProviderTest extends LaravelTestCase
             self::assertSame(1, $code);
             self::assertStringContainsString('/nonexistent/coatcheck.sock', $output);
         }
+    }
+
+    public function testAboutIdentifiesDriversAndDaemon(): void
+    {
+        if (!class_exists(AboutCommand::class)) {
+            self::markTestSkipped('Laravel 9.21 added the command.');
+        }
+        $about = static function (Application $app): array {
+            $app->instance(MaintenanceMode::class, new FileBasedMaintenanceMode());
+            $app->make('config')->set(['app.url' => 'http://shop', 'view.compiled' => '/nonexistent']);
+            $command = new AboutCommand(new Composer(new Filesystem()));
+            $command->setLaravel($app);
+            ($tester = new CommandTester($command))->execute(['--json' => true]);
+            return json_decode($tester->getDisplay(), true, flags: JSON_THROW_ON_ERROR);
+        };
+        $sections = $about($this->app);
+        self::assertSame(['coatcheck', 'coatcheck'], [$sections['drivers']['cache'], $sections['drivers']['session']]);
+        self::assertSame($this->app->make(ClientInterface::class)->status()['version'], $sections['coatcheck']['daemon']);
+
+        $sections = $about($this->createApplication(['coatcheck.dsn' => '/nonexistent/coatcheck.sock']));
+        self::assertStringContainsString('/nonexistent/coatcheck.sock', $sections['coatcheck']['daemon']);
     }
 
     /**

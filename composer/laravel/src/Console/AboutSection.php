@@ -1,0 +1,36 @@
+<?php
+
+declare(strict_types=1);
+
+namespace Coatcheck\Laravel\Console;
+
+use Coatcheck\Exception as CoatcheckException;
+use Coatcheck\Laravel\ClientRegistry;
+use Coatcheck\Laravel\Session\CoatcheckSessionHandler;
+
+/**
+ * Provides the section "coatcheck" of `artisan about`.
+ *
+ * @internal
+ */
+final class AboutSection
+{
+    public function __construct(private readonly ClientRegistry $clients, private readonly CoatcheckSessionHandler $sessions)
+    {
+    }
+
+    /** @return array<string, string> */
+    public function __invoke(): array
+    {
+        try {
+            $daemon = $this->clients->get()->status()['version'];
+        } catch (CoatcheckException $e) {
+            $daemon = "unavailable: {$e->getMessage()}";
+        }
+        return [
+            'Daemon' => $daemon,
+            'Extension' => phpversion('coatcheck') ?: 'not loaded',
+            'Session Prefix' => $this->sessions->prefix(),
+        ];
+    }
+}

@@ -5,7 +5,6 @@ package apps
 import (
 	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"regexp"
 	"runtime"
@@ -200,58 +199,4 @@ func startOtherDaemon(t *testing.T) *harness.Daemon {
 	d := harness.StartDaemon(t, harness.SocketGroupSetting())
 	linkSocket(t, d, "/run/other/coatcheck.sock")
 	return d
-}
-
-// runShell runs commands in dir and returns their output. /path/to/coatcheck stands for the
-// checkout, as in the guides.
-func runShell(t *testing.T, dir, commands string) string {
-	t.Helper()
-	cmd := exec.Command("sh", "-ec", strings.ReplaceAll(commands, "/path/to/coatcheck", harness.Root))
-	cmd.Dir = dir
-	cmd.Env = append(harness.Environment(), "COMPOSER_HOME="+filepath.Join(harness.Dir, "composer-home"),
-		"COMPOSER_ALLOW_SUPERUSER=1", "COMPOSER_NO_INTERACTION=1")
-	output, err := cmd.CombinedOutput()
-	if err != nil {
-		t.Fatalf("%s\n%v\n%s", commands, err, output)
-	}
-	return string(output)
-}
-
-// readCodeBlocks returns the code blocks of a language in a section of a guide, including its
-// subsections. It requires their exact count, so that a new step cannot go untested.
-func readCodeBlocks(t *testing.T, guide, heading, language string, count int) []string {
-	t.Helper()
-	_, section, _ := strings.Cut(readFile(t, filepath.Join(harness.Root, "docs/guides", guide)), "\n"+heading+"\n")
-	section, _, _ = strings.Cut(section, "\n## ")
-	var blocks []string
-	for _, m := range regexp.MustCompile("(?s)```"+language+"\n(.*?) *```").FindAllStringSubmatch(section, -1) {
-		blocks = append(blocks, m[1])
-	}
-	if len(blocks) != count {
-		t.Fatalf("%s has %d %s blocks under %q, want %d", guide, len(blocks), language, heading, count)
-	}
-	return blocks
-}
-
-// insertBefore inserts text before the last occurrence of marker in a file.
-func insertBefore(t *testing.T, path, marker, text string) {
-	t.Helper()
-	content := readFile(t, path)
-	i := strings.LastIndex(content, marker)
-	if i < 0 {
-		t.Fatalf("%s does not contain %q", path, marker)
-	}
-	writeFile(t, path, content[:i]+text+content[i:])
-}
-
-func readFile(t *testing.T, path string) string {
-	t.Helper()
-	content, err := os.ReadFile(path)
-	harness.Must(t, err)
-	return string(content)
-}
-
-func writeFile(t *testing.T, path, content string) {
-	t.Helper()
-	harness.Must(t, os.WriteFile(path, []byte(content), 0o644))
 }

@@ -1,0 +1,132 @@
+package apps
+
+import (
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/coatcheck/coatcheck/tests/internal/harness"
+)
+
+const removalHeading = "## Removing Redis"
+
+func TestLaravelGuide_RemovingRedisLosesNoJob(t *testing.T) {
+	t.Parallel()
+	app, stopRedis := installQueueApp(t, "laravel")
+	commands := readCodeBlocks(t, "laravel.md", removalHeading, "sh", 3)
+	runShell(t, app, "php artisan shop:order first")
+
+	runShell(t, app, commands[0])
+	env := filepath.Join(app, ".env")
+	writeFile(t, env, readFile(t, env)+readCodeBlocks(t, "laravel.md", removalHeading, "ini", 1)[0])
+	runShell(t, app, commands[1])
+	runShell(t, app, "php artisan shop:order second")
+	if sizes := runShell(t, app, commands[2]); !regexp.MustCompile(`default[ .|]+\[?0\b`).MatchString(sizes) {
+		t.Errorf("the Redis queue is not empty:\n%s", sizes)
+	}
+
+	stopRedis()
+	runShell(t, app, "php artisan shop:order third; php artisan queue:work --stop-when-empty")
+	wantShipped(t, app, "first second third")
+}
+
+func TestSymfonyGuide_RemovingRedisLosesNoMessage(t *testing.T) {
+	t.Parallel()
+	app, stopRedis := installQueueApp(t, "symfony")
+	commands := readCodeBlocks(t, "symfony.md", removalHeading, "sh", 2)
+	deploy := func(config string) {
+		writeFile(t, filepath.Join(app, "config/packages/messenger.yaml"), config)
+		// cache:clear keeps a container that was built in the same second.
+		harness.Must(t, os.RemoveAll(filepath.Join(app, "var/cache")))
+	}
+	runShell(t, app, "php bin/console shop:order first")
+
+	config := readCodeBlocks(t, "symfony.md", removalHeading, "yaml", 1)[0]
+	deploy(config)
+	runShell(t, app, commands[0])
+	runShell(t, app, "php bin/console shop:order second")
+	runShell(t, app, strings.TrimSpace(commands[1])+" --limit=1")
+
+	config = regexp.MustCompile(`.*redis_backlog.*\n`).ReplaceAllString(config, "")
+	deploy(config)
+	stopRedis()
+	runShell(t, app, "php bin/console shop:order third")
+	runShell(t, app, "php bin/console messenger:consume async --limit=2 --time-limit=60")
+	wantShipped(t, app, "first second third")
+}
+
+// installQueueApp installs an application whose cache is in coatcheck and whose queue is in Redis.
+func installQueueApp(t *testing.T, framework string) (app string, stopRedis func()) {
+	harness.RequirePHP(t)
+	app = installApp(t, "queues-"+framework)
+	redis := harness.StartRedis(t)
+	harness.Must(t, os.Symlink(redis, filepath.Join(app, "var/redis.sock")))
+	harness.Must(t, os.Symlink(harness.StartDaemon(t, "").Socket(), filepath.Join(app, "var/coatcheck.sock")))
+	writeFile(t, filepath.Join(app, "var/database.sqlite"), "")
+	return app, func() { harness.Must(t, os.Remove(redis)) }
+}
+
+func wantShipped(t *testing.T, app, want string) {
+	t.Helper()
+	if got := strings.Fields(readFile(t, filepath.Join(app, "var/shipped"))); strings.Join(got, " ") != want {
+		t.Errorf("the orders %q were shipped, want %q", got, want)
+	}
+}
+
+// runShell runs commands in dir and returns their output. /path/to/coatcheck stands for the
+// checkout, as in the guides.
+func runShell(t *testing.T, dir, commands string) string {
+	t.Helper()
+	cmd := exec.Command("sh", "-ec", strings.ReplaceAll(commands, "/path/to/coatcheck", harness.Root))
+	cmd.Dir = dir
+	cmd.Env = append(harness.Environment(), "COMPOSER_HOME="+filepath.Join(harness.Dir, "composer-home"),
+		"COMPOSER_ALLOW_SUPERUSER=1", "COMPOSER_NO_INTERACTION=1")
+	output, err := cmd.CombinedOutput()
+	if err != nil {
+		t.Fatalf("%s\n%v\n%s", commands, err, output)
+	}
+	return string(output)
+}
+
+// readCodeBlocks returns the code blocks of a language in a section of a guide, including its
+// subsections. It requires their exact count, so that a new step cannot go untested.
+func readCodeBlocks(t *testing.T, guide, heading, language string, count int) []string {
+	t.Helper()
+	_, section, _ := strings.Cut(readFile(t, filepath.Join(harness.Root, "docs/guides", guide)), "\n"+heading+"\n")
+	section, _, _ = strings.Cut(section, "\n## ")
+	var blocks []string
+	for _, m := range regexp.MustCompile("(?s)( *)```"+language+"\n(.*?) *```").FindAllStringSubmatch(section, -1) {
+		indent := regexp.MustCompile("(?m)^" + m[1])
+		blocks = append(blocks, indent.ReplaceAllString(m[2], ""))
+	}
+	if len(blocks) != count {
+		t.Fatalf("%s has %d %s blocks under %q, want %d", guide, len(blocks), language, heading, count)
+	}
+	return blocks
+}
+
+// insertBefore inserts text before the last occurrence of marker in a file.
+func insertBefore(t *testing.T, path, marker, text string) {
+	t.Helper()
+	content := readFile(t, path)
+	i := strings.LastIndex(content, marker)
+	if i < 0 {
+		t.Fatalf("%s does not contain %q", path, marker)
+	}
+	writeFile(t, path, content[:i]+text+content[i:])
+}
+
+func readFile(t *testing.T, path string) string {
+	t.Helper()
+	content, err := os.ReadFile(path)
+	harness.Must(t, err)
+	return string(content)
+}
+
+func writeFile(t *testing.T, path, content string) {
+	t.Helper()
+	harness.Must(t, os.WriteFile(path, []byte(content), 0o644))
+}

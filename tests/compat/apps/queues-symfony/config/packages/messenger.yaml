@@ -1,0 +1,3 @@
+framework:
+  messenger:
+    transports: {async: '%env(REDIS_TRANSPORT_DSN)%'}

@@ -80,7 +80,11 @@ func appendChangedKeys(keys []waitKey, c command.Command, r command.Result) []wa
 	}
 	switch c := c.(type) {
 	case *command.Flush:
-		keys = append(keys, waitKey{keyspace: c.Keyspace})
+		flushed := c.Keyspace
+		if c.ByPrefix {
+			flushed.Bucket = "" // wakes the whole tenant
+		}
+		keys = append(keys, waitKey{keyspace: flushed})
 	case *command.FlushTenant:
 		keys = append(keys, waitKey{keyspace: command.Keyspace{Tenant: c.Keyspace.Tenant}})
 	case *command.Rename:

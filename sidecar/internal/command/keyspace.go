@@ -3,6 +3,7 @@ package command
 import (
 	"cmp"
 	"slices"
+	"strings"
 )
 
 // A Keyspace is one bucket of one tenant. Entries with the same key in different keyspaces are
@@ -83,6 +84,17 @@ func (c *RandomKey) merge(parts []Command) {
 // Flush deletes all values of a keyspace.
 type Flush struct {
 	Header `cbor:"1,keyasint,omitzero"`
+
+	// ByPrefix extends the flush to every bucket whose name starts with that of the keyspace.
+	ByPrefix bool `cbor:"2,keyasint,omitzero"`
+}
+
+// Covers reports whether the flush deletes the values of a keyspace.
+func (c *Flush) Covers(k Keyspace) bool {
+	if c.ByPrefix {
+		return k.Tenant == c.Keyspace.Tenant && strings.HasPrefix(k.Bucket, c.Keyspace.Bucket)
+	}
+	return k == c.Keyspace
 }
 
 // Op implements Command.

@@ -166,7 +166,7 @@ func (l *Locker) notifyWaiters(c command.Command, r command.Result) {
 			l.notifyWaiters(c.Commands[i], result)
 		}
 	case *command.Flush:
-		l.notifyKeyspaceWatchers(func(k command.Keyspace) bool { return k == c.Keyspace })
+		l.notifyKeyspaceWatchers(c.Covers)
 	case *command.FlushTenant:
 		l.notifyKeyspaceWatchers(func(k command.Keyspace) bool { return k.Tenant == c.Keyspace.Tenant })
 	}

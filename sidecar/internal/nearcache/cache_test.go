@@ -129,6 +129,24 @@ func TestEveryOperation_KeepsTheCacheCoherent(t *testing.T) {
 	}
 }
 
+func TestInvalidate_CoversBucketsFlushedByPrefix(t *testing.T) {
+	f := newStandalone(t)
+	h := header("k")
+	h.Keyspace.Bucket = "site:posts"
+	for range 3 {
+		f.do(&command.Get{Header: h})
+	}
+	if !f.isHit(h) {
+		t.Fatal("the key was not cached")
+	}
+	prefix := header("")
+	prefix.Keyspace.Bucket = "site:"
+	f.do(&command.Flush{Header: prefix, ByPrefix: true})
+	if f.isHit(h) {
+		t.Error("the key is still cached")
+	}
+}
+
 func TestInvalidate_SparesOtherBucketsAndTenants(t *testing.T) {
 	f := newStandalone(t)
 	f.warm("k")

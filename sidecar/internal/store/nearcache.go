@@ -49,7 +49,7 @@ func (sh *shard) invalidateCaches(r *record) {
 	}
 	stale := command.Invalidation{Tenant: sh.tenant.name}
 	switch r.kind {
-	case recFlushTenant:
+	case recFlushPrefix, recFlushTenant: // near caches know buckets only by their hashes
 		stale.Scope = command.ScopeTenant
 	case recFlushBucket:
 		stale.Scope = command.ScopeBucket

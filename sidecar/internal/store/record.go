@@ -31,8 +31,9 @@ const (
 	recDiscardValues recordKind = 17 // values are no longer persisted; discards earlier ones
 	recClearShard    recordKind = 18 // empties a shard before its snapshot is installed
 	recShardState    recordKind = 19 // the revision counters of a tenant's shard
+	recFlushPrefix   recordKind = 20 // like recFlushBucket, for all buckets with a name prefix
 
-	maxRecordKind = recShardState
+	maxRecordKind = recFlushPrefix
 )
 
 // A record describes the state of an entry after a change, or its removal. The store can be rebuilt
@@ -90,7 +91,7 @@ func IsValueRecord(b []byte) bool {
 func (kind recordKind) affectsValues() bool {
 	switch kind {
 	case recValue, recHash, recHashSet, recHashDelete, recValueMeta, recValueDelete, recValueAppend,
-		recFlushBucket, recFlushTenant:
+		recFlushBucket, recFlushPrefix, recFlushTenant:
 		return true
 	}
 	return false

@@ -53,7 +53,7 @@ func (r *record) append(b []byte) []byte {
 		m.HashElements = r.fields
 	case recHashSet, recHashDelete:
 		m.HashElements = r.fields
-	case recFlushBucket, recFlushTenant:
+	case recFlushBucket, recFlushPrefix, recFlushTenant:
 		m.ShardSet = make([]byte, shardSetBytes)
 		for i, word := range r.shards {
 			binary.LittleEndian.PutUint64(m.ShardSet[8*i:], word)
@@ -157,7 +157,7 @@ func (r *record) decode(b []byte) (err error) {
 		r.holders = []lockHolder{decodeHolder(&m)}
 	case recLockRelease:
 		r.data = m.ReleasedToken
-	case recFlushBucket, recFlushTenant:
+	case recFlushBucket, recFlushPrefix, recFlushTenant:
 		r.shards, err = decodeShardSet(m.ShardSet)
 	case recBatch:
 		r.fields = m.NestedRecords
@@ -279,7 +279,7 @@ func ShardOf(b []byte) int {
 		return -1
 	case recShardState, recClearShard:
 		return int(m.Shard)
-	case recFlushBucket, recFlushTenant:
+	case recFlushBucket, recFlushPrefix, recFlushTenant:
 		shards, err := decodeShardSet(m.ShardSet)
 		if err != nil {
 			return -1

@@ -51,6 +51,7 @@ func sampleRecords() map[string]*record {
 		"hash_set":     {kind: recHashSet, key: key, revision: 1, fields: pairs},
 		"hash_delete":  {kind: recHashDelete, key: key, revision: 1, fields: pairs[:1]},
 		"flush_bucket": {kind: recFlushBucket, revision: 1, shards: command.OneShard(70)},
+		"flush_prefix": {kind: recFlushPrefix, revision: 1, shards: command.OneShard(72)},
 		"flush_tenant": {kind: recFlushTenant, revision: 1, shards: command.OneShard(71)},
 		"lock_grant": {
 			kind: recLockGrant, key: key, now: 20, shared: true, holders: []lockHolder{namedHolder},

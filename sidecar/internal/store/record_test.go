@@ -54,7 +54,7 @@ func randomWorkloadCommand(rnd *rand.Rand, now int64) command.Command {
 		return commandtest.New(pick(command.OpFlush, command.OpFlushTenant), commandtest.Args{"Header": header})
 	case n == 1:
 		header.ShardFilter = &command.ShardSet{rnd.Uint64(), rnd.Uint64() & rnd.Uint64()}
-		return &command.Flush{Header: header}
+		return &command.Flush{Header: header, ByPrefix: rnd.IntN(2) == 0}
 	case n < 4:
 		header.Key = fmt.Append(nil, "a", rnd.IntN(20))
 		return &command.Rename{Header: header, NewKey: fmt.Append(nil, "b", rnd.IntN(20))}
@@ -272,6 +272,28 @@ func TestRecords_MultiKeyCommandEmitsOneRecord(t *testing.T) {
 		got := commandtest.Run(replayed.Apply, &command.Scan{Limit: 10}).Response.Keys
 		if fmt.Sprint(got) != "["+step.after+"]" {
 			t.Errorf("step %d: replayed keys = %v, want %s", i, got, step.after)
+		}
+	}
+}
+
+func TestFlush_ByPrefixSparesOtherBucketsAndIsReplayed(t *testing.T) {
+	s := newStore()
+	log := captureRecords(s)
+	inBucket := func(bucket string) command.Header {
+		return command.ForKey(command.Keyspace{Bucket: bucket}, []byte("k"))
+	}
+	survives := map[string]bool{"": true, "a": true, "ab:": true, "b:a:": true, "a:": false, "a:x": false, "a:y": false}
+	for bucket := range survives {
+		s.Apply(&command.Set{Header: inBucket(bucket), Value: []byte("v")})
+	}
+	s.Apply(&command.Flush{Header: command.Header{Keyspace: command.Keyspace{Bucket: "a:"}}, ByPrefix: true})
+	replayed := newStore()
+	restore(t, replayed, *log...)
+	for bucket, want := range survives {
+		for name, store := range map[string]*Store{"original": s, "replayed": replayed} {
+			if got := store.Apply(&command.Get{Header: inBucket(bucket)}).Found; got != want {
+				t.Errorf("%s store: bucket %q has its key: %t, want %t", name, bucket, got, want)
+			}
 		}
 	}
 }

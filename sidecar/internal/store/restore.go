@@ -30,7 +30,7 @@ func (s *Store) Restore(b []byte) error {
 	case recShardState:
 		s.tenant(r.keyspace.Tenant).shards[r.shard].restoreState(r.state)
 		s.suspendGrants(r.expiresAt)
-	case recFlushBucket, recFlushTenant:
+	case recFlushBucket, recFlushPrefix, recFlushTenant:
 		s.restoreFlush(&r)
 	default:
 		s.restoreEntry(&r)
@@ -70,7 +70,7 @@ func (s *Store) Clear(shard int) {
 }
 
 func (s *Store) restoreFlush(r *record) {
-	var c command.Command = &command.Flush{Header: command.Header{Keyspace: r.keyspace}}
+	var c command.Command = &command.Flush{Header: command.Header{Keyspace: r.keyspace}, ByPrefix: r.kind == recFlushPrefix}
 	if r.kind == recFlushTenant {
 		c = &command.FlushTenant{Header: command.Header{Keyspace: r.keyspace}}
 	}

@@ -697,10 +697,7 @@ func (t *tenant) flush(c command.Command) {
 	for i := range shards.All() {
 		t.shards[i].flush(c, revision)
 	}
-	r := record{kind: recFlushBucket, keyspace: c.Head().Keyspace, revision: revision, shards: shards}
-	if c.Op() == command.OpFlushTenant {
-		r.kind = recFlushTenant
-	}
+	r := record{kind: flushKindOf(c), keyspace: c.Head().Keyspace, revision: revision, shards: shards}
 	for i := range shards.All() {
 		sh := &t.shards[i]
 		if !sh.store.recordPerShard {
@@ -712,15 +709,37 @@ func (t *tenant) flush(c command.Command) {
 	}
 }
 
-// flush removes this shard's values of the command's keyspace or tenant.
+func flushKindOf(c command.Command) recordKind {
+	switch flush, ok := c.(*command.Flush); {
+	case !ok:
+		return recFlushTenant
+	case flush.ByPrefix:
+		return recFlushPrefix
+	}
+	return recFlushBucket
+}
+
+// flush removes this shard's values of the command's buckets or tenant.
 func (sh *shard) flush(c command.Command, revision uint64) {
 	sh.revision = max(sh.revision, revision)
-	if c.Op() == command.OpFlushTenant {
+	switch flush, ok := c.(*command.Flush); {
+	case !ok:
 		sh.dropValues(revision)
-	} else if b := sh.buckets[c.Head().Keyspace.Bucket]; b != nil {
-		sh.markFlushed(len(b.values), revision)
-		sh.dropBucket(b)
+	case flush.ByPrefix:
+		// Backward, because dropping a bucket moves the last one into its place.
+		for i := len(sh.bucketList) - 1; i >= 0; i-- {
+			if b := sh.bucketList[i]; flush.Covers(b.name) {
+				sh.flushBucket(b, revision)
+			}
+		}
+	case sh.buckets[flush.Keyspace.Bucket] != nil:
+		sh.flushBucket(sh.buckets[flush.Keyspace.Bucket], revision)
 	}
+}
+
+func (sh *shard) flushBucket(b *bucket, revision uint64) {
+	sh.markFlushed(len(b.values), revision)
+	sh.dropBucket(b)
 }
 
 // dropValues drops every value of the tenant in this shard.

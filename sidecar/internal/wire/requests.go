@@ -311,9 +311,10 @@ type DumpRequest struct {
 	SessionsOnly bool  `wire:"sessions_only"`
 }
 
-// FlushRequest deletes every key in a bucket.
+// FlushRequest deletes every key in a bucket or, with ByPrefix, in all buckets that start with it.
 type FlushRequest struct {
-	Bucket []byte `wire:"bucket"`
+	Bucket   []byte `wire:"bucket"`
+	ByPrefix bool   `wire:"by_prefix"`
 }
 
 // WaitRequest blocks until the version of a key differs from Version.

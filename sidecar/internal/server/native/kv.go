@@ -184,7 +184,7 @@ func kvDelIfEq(c *conn, req wire.DelIfEqRequest) (wire.BoolResponse, error) {
 }
 
 func kvFlush(c *conn, req wire.FlushRequest) (wire.BoolResponse, error) {
-	return c.respondChanged(&command.Flush{Header: c.header(req.Bucket, nil)})
+	return c.respondChanged(&command.Flush{Header: c.header(req.Bucket, nil), ByPrefix: req.ByPrefix})
 }
 
 func kvExpire(c *conn, req wire.ExpireRequest) (wire.BoolResponse, error) {

@@ -270,6 +270,7 @@ static void coat_describe_connect_failure(int cause, zend_long timeout_ms, coat_
 		coat_error_set(err, COAT_ERROR_CONNECTION,
 			"permission denied; user %d must be in the socket's group and have access to its directory",
 			(int)geteuid());
+		strlcpy(err->reason, "permission_denied", sizeof(err->reason));
 	} else if (cause == ECONNREFUSED) {
 		coat_error_set(err, COAT_ERROR_CONNECTION,
 			"connection refused; no daemon listens on this socket; start it (coatcheck serve)");

@@ -5,6 +5,7 @@ declare(strict_types=1);
 namespace Coatcheck\Client\Transport;
 
 use Coatcheck\Client\ConnectOptions;
+use Coatcheck\Client\ExceptionFactory;
 use Coatcheck\ConnectionException;
 
 /**
@@ -166,7 +167,8 @@ final class Connection
                 || ($this->wasConnected && in_array($errno, self::ENOENT, true));
             if (!$isRestarting && (!$isTransient || $deadline->hasExpired())) {
                 $this->wasConnected = false;
-                throw new ConnectionException($this->describeConnectError($errno, $errorMessage));
+                $details = in_array($errno, self::PERMISSION_ERRORS, true) ? ['reason' => 'permission_denied'] : [];
+                throw ExceptionFactory::create(ConnectionException::class, $this->describeConnectError($errno, $errorMessage), $details);
             }
             usleep(self::RETRY_MICROSECONDS);
         }

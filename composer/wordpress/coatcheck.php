@@ -2,7 +2,7 @@
 
 /**
  * Plugin Name: coatcheck
- * Description: A persistent object cache with atomic operations and per-site flushing.
+ * Description: A persistent object cache with atomic operations and reads from shared memory.
  * Version: 0.1.0
  * Requires at least: 6.1
  * Requires PHP: 8.1

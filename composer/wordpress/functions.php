@@ -11,6 +11,13 @@ use Coatcheck\WordPress\ObjectCache;
 
 class_alias(ObjectCache::class, 'WP_Object_Cache');
 
+// WP-CLI's own command recognizes only a fixed list of object caches.
+if (defined('WP_CLI') && WP_CLI) {
+    WP_CLI::add_command('cache type', static fn () => WP_CLI::line('coatcheck'), [
+        'shortdesc' => 'Prints which object cache is being used.',
+    ]);
+}
+
 function wp_cache_init()
 {
     $GLOBALS['wp_object_cache'] = new ObjectCache();

@@ -6,7 +6,7 @@
  *
  * This file is copied to wp-content/object-cache.php. It must parse on old PHP versions, so that
  * the site can fall back to the core cache if PHP is unsupported or the plugin is missing. Writes
- * missed in that state are not recorded: flush every site after restoring the plugin.
+ * missed in that state are not recorded: flush the cache after restoring the plugin.
  *
  * It has no version, so that a release makes the copies outdated only if their code changes.
  */
@@ -15,21 +15,17 @@
     if (!defined('ABSPATH') || function_exists('wp_cache_init')) {
         return;
     }
+    // Written by `wp coatcheck enable` or the settings page. COATCHECK_PREFIX takes precedence.
+    defined('COATCHECK_DROP_IN_PREFIX') || define('COATCHECK_DROP_IN_PREFIX', '');
+
     $plugins = defined('WP_PLUGIN_DIR') ? WP_PLUGIN_DIR : WP_CONTENT_DIR . '/plugins';
     $directory = defined('COATCHECK_WORDPRESS_DIR') ? COATCHECK_WORDPRESS_DIR : $plugins . '/coatcheck';
     if (PHP_VERSION_ID < 80100) {
         error_log('coatcheck: PHP 8.1 or later is required; falling back to the core object cache');
     } elseif (!is_file($directory . '/autoload.php') || !require $directory . '/autoload.php') {
         error_log("coatcheck: plugin or coatcheck/client not found in $directory; falling back to the core "
-            . 'object cache. After restoring it, run: wp coatcheck flush --network');
-    } elseif (Coatcheck\WordPress\Installation::isDisabled()) {
-        // Force a flush on the hosts that use the cache, and on this one when it is re-enabled.
-        $recordWrites = static function () {
-            (new Coatcheck\WordPress\MissedWrites())->record(Coatcheck\WordPress\MissedWrites::ALL_KEYSPACES);
-        };
-        $recordWrites();
-        register_shutdown_function($recordWrites);
-    } else {
+            . 'object cache. After restoring it, run: wp coatcheck flush');
+    } elseif (Coatcheck\WordPress\Installation::shouldLoadCache()) {
         require_once $directory . '/functions.php';
     }
 })();

@@ -6,33 +6,49 @@ namespace Coatcheck\WordPress;
 
 use Coatcheck\Client\Bucket;
 use Coatcheck\Client\Transport\TransportInterface;
+use Coatcheck\ConnectionException;
 use Coatcheck\Exception as CoatcheckException;
-use Coatcheck\ExceptionInterface;
+use Coatcheck\OutcomeUnknownException;
 use Coatcheck\ProtocolException;
 use Coatcheck\RefusedException;
 use Coatcheck\TooLargeException;
+use Coatcheck\UnavailableException;
 
 /**
- * A lazy connection to the daemon with a circuit breaker. After a connection-level error, further
- * calls fail immediately, so a PHP request waits for at most one timeout.
+ * A lazy connection to the buckets of one installation.
+ *
+ * Calls wait for a daemon that restarts. Any other outage ends the PHP request or, in graceful mode,
+ * makes all further calls fail immediately, so that the request waits for at most one timeout.
  */
 final class Connection
 {
+    /** How long a call is retried while the daemon reports that it is restarting. */
+    private const MAX_RESTART_SECONDS = 30;
+    private const RETRY_DELAY_MICROSECONDS = 50_000;
+
+    /** Longer group names are hashed, because a bucket name has at most 255 bytes. */
+    private const MAX_GROUP_BYTES = 128;
+
     /** Round trips made during this PHP request, including those that the near cache saved. */
     public int $roundTrips = 0;
 
-    /** @var array<string, Bucket> */
-    private array $buckets = [];
-    private ?TransportInterface $transport = null;
     private ?string $error = null;
     private bool $hasLogged = false;
 
-    /**
-     * @param \Closure(): TransportInterface $connect
-     * @param bool $evictable whether a full daemon may evict what is written
-     */
-    public function __construct(private readonly \Closure $connect, private readonly bool $evictable = true)
+    /** @param TransportInterface|null $transport by default, that of the settings' DSN */
+    public function __construct(private readonly Settings $settings, private ?TransportInterface $transport = null)
     {
+    }
+
+    /** A shortened name is longer than any name that is left as it is, so they cannot collide. */
+    public static function shorten(string $name, int $maxBytes): string
+    {
+        return strlen($name) > $maxBytes ? substr($name, 0, $maxBytes) . hash('sha256', $name) : $name;
+    }
+
+    public function bucketOf(string $group): string
+    {
+        return $this->settings->bucketPrefix . self::shorten($group, self::MAX_GROUP_BYTES);
     }
 
     /**
@@ -42,24 +58,22 @@ final class Connection
      * @return list<string|false|null>|null the values, with null for a miss and false for a failed
      *     read; null if the daemon is unavailable
      */
-    public function read(string $bucket, array $keys): ?array
+    public function read(string $group, array $keys): ?array
     {
         if ($this->error !== null) {
             return null;
         }
+        $name = $this->bucketOf($group);
         try {
-            $this->buckets[$bucket] ??= new Bucket($this->transport(), $bucket);
-            $values = array_values($this->buckets[$bucket]->mget($keys));
-            $this->roundTrips++;
-            return $values;
-        } catch (ExceptionInterface $e) {
-            if (!self::isCallError($e)) {
-                $this->openCircuit($e->getMessage());
+            return array_values($this->runRoundTrip($name, static fn (Bucket $bucket) => $bucket->mget($keys)));
+        } catch (CoatcheckException $e) {
+            if (!self::isCallError($e) && !self::isTransient($e)) {
+                $this->fail($e);
                 return null;
             }
         }
-        // The keys or values exceed the size of one message.
-        $responses = $this->send(array_map(static fn (string $key) => ['kv.get', ['key' => $key, 'bucket' => $bucket]], $keys));
+        // The daemon is restarting, or the keys or values exceed the size of one message.
+        $responses = $this->send(array_map(static fn (string $key) => ['kv.get', ['key' => $key, 'bucket' => $name]], $keys));
         return $responses === null ? null : array_map(static fn ($value) => is_object($value) ? false : $value, $responses);
     }
 
@@ -67,49 +81,54 @@ final class Connection
      * Sends a batch of calls in one round trip.
      *
      * @param array<array-key, array{string, array<string, mixed>}> $calls method and parameters
+     * @param bool $isIdempotent whether a call may be repeated if a restart has left its outcome
+     *     unknown. Otherwise, its response is that exception
      * @return array<array-key, mixed>|null responses, indexed like $calls, with an exception in
      *     place of each rejected, oversized or invalid call; null if the daemon is unavailable
      */
-    public function send(array $calls): ?array
+    public function send(array $calls, bool $isIdempotent = true): ?array
     {
-        if ($this->error !== null) {
-            return null;
-        }
-        $this->roundTrips++;
-        try {
-            $responses = (new Bucket($this->transport(), '', $this->evictable))->pipeline($calls);
-        } catch (TooLargeException $e) { // one call is too large; nothing was sent
-            return array_map(
-                fn (array $call) => count($calls) === 1 ? $e : $this->send([$call])[0] ?? $e,
-                $calls,
-            );
-        } catch (ExceptionInterface $e) {
-            $this->openCircuit($e->getMessage());
-            return null;
-        }
-        foreach ($responses as $response) {
-            if ($response instanceof CoatcheckException && !self::isCallError($response)) {
-                $this->openCircuit($response->getMessage());
-                return null;
+        $deadline = hrtime(true) + self::MAX_RESTART_SECONDS * 1e9;
+        $responses = [];
+        while ($this->error === null) {
+            $responses = array_replace($responses, $this->sendOnce($calls));
+            foreach (array_intersect_key($responses, $calls) as $id => $response) {
+                if (!$response instanceof CoatcheckException || self::isCallError($response)) {
+                    unset($calls[$id]);
+                } elseif (!self::isTransient($response) || hrtime(true) > $deadline) {
+                    $this->fail($response);
+                    return null;
+                } elseif (!$isIdempotent && $response->isOutcomeUnknown()) {
+                    unset($calls[$id]);
+                }
+                if ($response instanceof ProtocolException) { // indicates a bug
+                    $this->logOnce($response->getMessage());
+                }
             }
-            if ($response instanceof ProtocolException) { // indicates a bug
-                $this->logOnce($response->getMessage());
+            if ($calls === []) {
+                return $responses;
             }
+            usleep(self::RETRY_DELAY_MICROSECONDS);
         }
-        return $responses;
+        return null;
+    }
+
+    /** Flushes all groups of all sites, and returns whether the daemon acknowledged that. */
+    public function flush(): bool
+    {
+        return $this->send([['kv.flush', ['bucket' => $this->settings->bucketPrefix, 'by_prefix' => true]]]) === [true];
+    }
+
+    /** Flushes a group of all sites, and returns whether the daemon acknowledged that. */
+    public function flushGroup(string $group): bool
+    {
+        return $this->send([['kv.flush', ['bucket' => $this->bucketOf($group)]]]) === [true];
     }
 
     /** Returns the error that opened the circuit, or null while it is closed. */
     public function error(): ?string
     {
         return $this->error;
-    }
-
-    /** Makes all further calls fail immediately. */
-    public function openCircuit(string $error): void
-    {
-        $this->error = $error;
-        $this->logOnce("$error. Using a non-persistent object cache for this request");
     }
 
     /** Lets the next call try the daemon again. */
@@ -127,16 +146,79 @@ final class Connection
         }
     }
 
-    private function transport(): TransportInterface
+    /**
+     * @param array<array-key, array{string, array<string, mixed>}> $calls
+     * @return array<array-key, mixed> a result or an exception for each call
+     */
+    private function sendOnce(array $calls): array
     {
-        return $this->transport ??= ($this->connect)();
+        try {
+            return $this->runRoundTrip('', static fn (Bucket $bucket) => $bucket->pipeline($calls));
+        } catch (CoatcheckException $e) {
+            $responses = array_fill_keys(array_keys($calls), $e);
+        }
+        if ($e instanceof TooLargeException && count($calls) > 1) { // nothing was sent
+            foreach ($calls as $id => $call) {
+                [$responses[$id]] = $this->sendOnce([$call]);
+            }
+        }
+        return $responses;
+    }
+
+    /**
+     * The extension takes its timeouts from INI settings. Sessions and other clients share those, so
+     * they change only for the duration of the call.
+     *
+     * @param \Closure(Bucket): array<array-key, mixed> $call
+     * @return array<array-key, mixed>
+     */
+    private function runRoundTrip(string $bucket, \Closure $call): array
+    {
+        $this->transport ??= $this->settings->client()->getTransport();
+        $this->roundTrips++;
+        $previous = [];
+        foreach ($this->settings->extensionTimeouts as $name => $milliseconds) {
+            $previous[$name] = ini_set($name, $milliseconds);
+        }
+        try {
+            return $call(new Bucket($this->transport, $bucket, $this->settings->evictable));
+        } finally {
+            foreach (array_filter($previous) as $name => $milliseconds) {
+                ini_set($name, $milliseconds);
+            }
+        }
+    }
+
+    /** Returns only in graceful mode. It opens the circuit first, because error pages use the cache. */
+    private function fail(CoatcheckException $e): void
+    {
+        $this->error = $e->getMessage();
+        // Other processes still use the cache, and would never see this one's writes.
+        $isPermissionError = in_array($e->getReason(), ['permission_denied', 'uid'], true);
+        if (!$this->settings->isGraceful || $isPermissionError) {
+            ErrorPage::show($this->error);
+        }
+        $this->logOnce("$this->error. Using a non-persistent object cache for this request");
     }
 
     /** Checks whether an error affects only one call, rather than the whole connection. */
-    private static function isCallError(ExceptionInterface $e): bool
+    private static function isCallError(CoatcheckException $e): bool
     {
         return $e instanceof TooLargeException
             || $e instanceof ProtocolException
             || ($e instanceof RefusedException && !in_array($e->getReason(), ['rate', 'uid', 'waiters'], true));
+    }
+
+    /**
+     * Checks whether a restart or a leader change has interrupted a call. A failure to connect is
+     * final, because the transport has already waited if the daemon was restarting.
+     */
+    private static function isTransient(CoatcheckException $e): bool
+    {
+        if ($e instanceof ConnectionException) {
+            return $e->isOutcomeUnknown();
+        }
+        return ($e instanceof UnavailableException || $e instanceof OutcomeUnknownException)
+            && in_array($e->getReason(), ['starting', 'stopping', ''], true);
     }
 }

@@ -11,6 +11,9 @@ final class DropIn
 {
     private const HEADER = 'Plugin Name: coatcheck object cache (drop-in)';
 
+    /** Matches the value in the drop-in's definition of its prefix. */
+    private const PREFIX_PATTERN = "/(?<=define\\('COATCHECK_DROP_IN_PREFIX', ')[0-9a-f]*/";
+
     /**
      * @param string $source path of the bundled drop-in
      * @param string $target path from which WordPress loads it
@@ -26,7 +29,7 @@ final class DropIn
         return match (true) {
             $content === '' => 'disabled',
             !str_contains($content, self::HEADER) => 'foreign',
-            $content === file_get_contents($this->source) => 'enabled',
+            $content === $this->render($this->prefix()) => 'enabled',
             default => 'outdated',
         };
     }
@@ -37,15 +40,27 @@ final class DropIn
         return preg_match('/Plugin Name:(.*)/i', $this->content(), $match) === 1 ? trim($match[1]) : 'another plugin';
     }
 
-    /** @throws \RuntimeException if the file is not writable or belongs to another plugin */
-    public function install(): void
+    /** Returns the prefix in the installed drop-in, or an empty string if there is none. */
+    public function prefix(): string
+    {
+        return preg_match(self::PREFIX_PATTERN, $this->content(), $match) === 1 ? $match[0] : '';
+    }
+
+    /**
+     * @param string $prefix hexadecimal digits
+     *
+     * @throws \RuntimeException if the file is not writable or belongs to another plugin
+     */
+    public function install(string $prefix): void
     {
         $this->assertNotForeign();
+        $content = $this->render($prefix);
         $temporary = "$this->target." . bin2hex(random_bytes(4));
-        if (!@copy($this->source, $temporary) || !@rename($temporary, $this->target)) {
+        if (@file_put_contents($temporary, $content) !== strlen($content) || !@rename($temporary, $this->target)) {
             @unlink($temporary);
             throw new \RuntimeException(
-                "Cannot write $this->target. Copy $this->source there manually, then flush every site."
+                "Cannot write $this->target. Define COATCHECK_PREFIX in wp-config.php, flush the cache, "
+                . "and copy $this->source there manually."
             );
         }
         $this->invalidateOpcache();
@@ -61,7 +76,12 @@ final class DropIn
         $this->invalidateOpcache();
     }
 
-    private function assertNotForeign(): void
+    private function render(string $prefix): string
+    {
+        return (string) preg_replace(self::PREFIX_PATTERN, $prefix, (string) file_get_contents($this->source));
+    }
+
+    public function assertNotForeign(): void
     {
         if ($this->state() === 'foreign') {
             throw new \RuntimeException(

@@ -12,8 +12,14 @@ use Coatcheck\ExceptionInterface;
  */
 final class Installation
 {
+    /** The row of the main options table from which all hosts and releases get the same prefix. */
+    private const PREFIX_OPTION = 'coatcheck_prefix';
+
+    private const NO_PREFIX = 'coatcheck: the object cache has no prefix; run "wp coatcheck enable", '
+        . 'or define COATCHECK_PREFIX in wp-config.php';
+
     public function __construct(
-        private readonly Settings $settings,
+        private Settings $settings,
         private readonly DropIn $dropIn,
     ) {
     }
@@ -31,8 +37,26 @@ final class Installation
         return $cache instanceof ObjectCache ? $cache : null;
     }
 
+    /**
+     * Tells the drop-in whether to replace the core cache. The commands that repair an installation
+     * have to load WordPress without it. Any other request fails if there is no prefix, because it
+     * would miss the cache that the site's other hosts use.
+     */
+    public static function shouldLoadCache(): bool
+    {
+        $command = defined('WP_CLI') && constant('WP_CLI') ? array_slice(\WP_CLI::get_runner()->arguments, 0, 2) : [];
+        if (self::isDisabled() || $command === ['coatcheck', 'disable']) {
+            return false;
+        }
+        $hasPrefix = Settings::fromEnvironment()->prefix !== '';
+        if (!$hasPrefix && $command !== ['coatcheck', 'enable']) {
+            ErrorPage::show(self::NO_PREFIX);
+        }
+        return $hasPrefix;
+    }
+
     /** Checks the COATCHECK_DISABLED constant. */
-    public static function isDisabled(): bool
+    private static function isDisabled(): bool
     {
         return defined('COATCHECK_DISABLED') && constant('COATCHECK_DISABLED');
     }
@@ -66,7 +90,7 @@ final class Installation
     /**
      * Runs an administrative action.
      *
-     * @param string $action "enable", "disable", "flush", "flush-network" or "test"
+     * @param string $action "enable", "disable", "flush" or "test"
      * @return array{bool, string} a success flag and a message for the user
      */
     public function run(string $action): array
@@ -75,19 +99,13 @@ final class Installation
             return [true, match ($action) {
                 'enable' => $this->enable(),
                 'disable' => $this->disable(),
-                'flush' => self::reportFlush($this->flushSite()),
-                'flush-network' => self::reportFlush($this->flushNetwork()),
+                'flush' => $this->flush(),
                 'test' => $this->testConnection(),
                 default => throw new \RuntimeException('Unknown action.'),
             }];
         } catch (ExceptionInterface | \RuntimeException $e) {
             return [false, $e->getMessage()];
         }
-    }
-
-    public function flushDeletedSite(int $site): void
-    {
-        Keyspaces::fromSettings($this->settings)->get((string) $site)->flush();
     }
 
     /** @return array<string, string> display values, indexed by label */
@@ -108,19 +126,41 @@ final class Installation
             'Values' => sprintf('%d (all applications on this socket)', $daemon['values']),
             'Memory' => sprintf('%.1f MiB', $daemon['memory'] / 2 ** 20) . $limit,
             'Evicted' => (string) $daemon['evicted'],
-            'Bucket' => $this->settings->prefix,
+            'Prefix' => $this->settings->prefix === '' ? 'none' : "{$this->settings->prefix} (buckets {$this->settings->bucketPrefix}*)",
         ];
     }
 
-    /** Flushes every site first, because entries cached earlier may be stale. */
+    /** Flushes a cache that was not in use first, because its entries may be stale. */
     private function enable(): string
     {
         $this->assertCanModifyFiles();
-        if ($this->state() === 'disabled' && !$this->flushNetwork()) {
-            throw new \RuntimeException("Cannot enable the object cache: {$this->run('test')[1]}");
+        $this->dropIn->assertNotForeign();
+        $wasInUse = $this->state() !== 'disabled' && $this->settings->prefix !== '';
+        $prefix = $this->dropIn->prefix() ?: self::loadOrCreatePrefix();
+        if ($this->settings->prefix === '') {
+            $this->settings = new Settings($this->settings->dsn, Settings::qualifyPrefix($prefix));
         }
-        $this->dropIn->install();
+        if (!$wasInUse) {
+            $this->flush();
+        }
+        $this->dropIn->install($prefix);
         return 'The object cache is enabled.';
+    }
+
+    /** Bypasses the options API, whose add_option() overwrites the row of a concurrent call. */
+    private static function loadOrCreatePrefix(): string
+    {
+        $wpdb = $GLOBALS['wpdb'];
+        $table = "`{$wpdb->base_prefix}options`";
+        $insert = "INSERT IGNORE INTO $table (option_name, option_value, autoload) VALUES (%s, %s, 'no')";
+        $wpdb->query($wpdb->prepare($insert, self::PREFIX_OPTION, bin2hex(random_bytes(8))));
+        $prefix = (string) $wpdb->get_var($wpdb->prepare("SELECT option_value FROM $table WHERE option_name = %s", self::PREFIX_OPTION));
+        if (preg_match('/^[0-9a-f]{16}$/D', $prefix) !== 1) {
+            throw new \RuntimeException(
+                'Cannot store the option ' . self::PREFIX_OPTION . '. Check that the database is writable, and delete the option if it exists.'
+            );
+        }
+        return $prefix;
     }
 
     private function disable(): string
@@ -135,33 +175,19 @@ final class Installation
         if (!$this->canModifyFiles()) {
             throw new \RuntimeException(
                 'File modifications are disabled (DISALLOW_FILE_MODS). Install or remove '
-                . "{$this->dropIn->target} during deployment, then flush every site."
+                . "{$this->dropIn->target} during deployment. Before you install it, define "
+                . 'COATCHECK_PREFIX in wp-config.php and flush the cache.'
             );
         }
     }
 
-    private function flushSite(): bool
+    private function flush(): string
     {
-        $keyspace = is_multisite() ? (string) get_current_blog_id() : Keyspaces::SHARED;
-        return self::cache()?->flush() ?? Keyspaces::fromSettings($this->settings)->get($keyspace)->flush();
-    }
-
-    private function flushNetwork(): bool
-    {
+        if ($this->settings->prefix === '') {
+            throw new \RuntimeException('The object cache is disabled. Enabling it flushes it.');
+        }
         self::cache()?->flush_runtime();
-        $keyspaces = Keyspaces::fromSettings($this->settings);
-        $isFlushed = $keyspaces->get(Keyspaces::SHARED)->flush();
-        foreach (is_multisite() ? get_sites(['fields' => 'ids', 'number' => 0]) : [] as $site) {
-            $isFlushed = $keyspaces->get((string) $site)->flush() && $isFlushed;
-        }
-        return $isFlushed;
-    }
-
-    private static function reportFlush(bool $isFlushed): string
-    {
-        if (!$isFlushed) {
-            throw new \RuntimeException('The daemon is unavailable. The cache will be flushed before its next use.');
-        }
+        $this->settings->client()->call('kv.flush', ['bucket' => $this->settings->bucketPrefix, 'by_prefix' => true]);
         return 'The cache was flushed.';
     }
 
@@ -169,7 +195,7 @@ final class Installation
     private function testConnection(): string
     {
         $start = hrtime(true);
-        $bucket = $this->settings->client()->bucket("{$this->settings->prefix}:test");
+        $bucket = $this->settings->client()->bucket("{$this->settings->bucketPrefix}coatcheck-test");
         $value = bin2hex(random_bytes(8));
         $bucket->set('test', $value, 10);
         if ($bucket->get('test') !== $value) {

@@ -138,7 +138,7 @@ final class NotOptions
     {
         $new = random_bytes(self::REVISION_BYTES) . serialize($names);
         $params = ['value' => $new] + ($old === null ? ['nx' => true] : ['ifeq' => $old]);
-        return ($list->keyspace->send([['kv.set', $list, $params]], false)[0] ?? null) === true ? $new : null;
+        return ($list->keyspace->send([['kv.set', $list, $params]])[0] ?? null) === true ? $new : null;
     }
 
     /** @return array<array-key, mixed>|null null unless $raw is a valid entry */

@@ -17,9 +17,9 @@ use Coatcheck\Exception as CoatcheckException;
  * - add, replace, incr and decr are atomic.
  * - Concurrent updates of autoloaded options do not undo each other (see AllOptions).
  * - A request cannot cache an option as missing while another creates it (see NotOptions).
- * - Flushing a site or group empties only that site or group, for all processes, in constant time.
- * - If the daemon is unavailable, the request continues with its local cache. Missed writes are
- *   recorded in the database, and every host flushes the cached values before it uses them again.
+ * - A flush applies to all sites of a network, and to no other installation or group.
+ * - If the daemon stays unavailable, the request fails. In graceful mode, it continues with its
+ *   local cache instead (see Connection).
  *
  * As with every object cache, repeated reads are served locally unless they pass $force. Like
  * core, the public methods accept arguments of any type and convert them.
@@ -59,32 +59,32 @@ final class ObjectCache
     /** @var array<array-key, true> */
     private array $nonPersistentGroups = [];
 
-    private readonly Keyspaces $keyspaces;
+    /** @var array<array-key, Keyspace> indexed by name */
+    private array $keyspaces = [];
+
+    private readonly Connection $connection;
     private readonly AllOptions $allOptions;
     private readonly NotOptions $notOptions;
     private readonly Codec $codec;
 
     /**
-     * @param Keyspaces|null $keyspaces null to read all settings from wp-config.php
+     * @param Connection|null $connection null to read all settings from wp-config.php
      * @param int|null $site the current site ID on multisite, otherwise null
-     * @param int $mainSite the ID of the site whose flush also clears the global groups
      * @param int $maxLifetimeSeconds the maximum TTL; 0 for no limit
      */
     public function __construct(
-        ?Keyspaces $keyspaces = null,
+        ?Connection $connection = null,
         private ?int $site = null,
-        private int $mainSite = 1,
         private int $maxLifetimeSeconds = 0,
     ) {
-        if ($keyspaces === null) {
+        if ($connection === null) {
             $settings = Settings::fromEnvironment();
-            $keyspaces = Keyspaces::fromSettings($settings);
+            $connection = new Connection($settings);
             $this->site = is_multisite() ? get_current_blog_id() : null;
-            $this->mainSite = defined('BLOG_ID_CURRENT_SITE') ? (int) constant('BLOG_ID_CURRENT_SITE') : 1;
             $this->maxLifetimeSeconds = $settings->maxLifetimeSeconds;
             $this->add_non_persistent_groups($settings->ignoredGroups);
         }
-        $this->keyspaces = $keyspaces;
+        $this->connection = $connection;
         $this->allOptions = new AllOptions();
         $this->notOptions = new NotOptions();
         $this->codec = new Codec();
@@ -230,34 +230,33 @@ final class ObjectCache
     }
 
     /**
-     * Flushes the current site. Flushing the main site also flushes the global groups.
+     * Flushes all sites.
      *
      * @return bool whether the daemon acknowledged the flush
      */
     public function flush(): bool
     {
         $this->flush_runtime();
-        $isFlushed = $this->site === null || $this->keyspaces->get((string) $this->site)->flush();
-        if ($this->site === null || $this->site === $this->mainSite) {
-            $isFlushed = $this->keyspaces->get(Keyspaces::SHARED)->flush() && $isFlushed;
-        }
-        return $isFlushed;
+        return $this->connection->flush();
     }
 
     /** Clears the local cache and resets the circuit breaker. */
     public function flush_runtime(): bool
     {
         $this->cache = [];
-        $this->keyspaces->resetGenerations();
-        $this->keyspaces->connection->closeCircuit();
+        $this->connection->closeCircuit();
         return true;
     }
 
+    /** Flushes a group on all sites, like the core cache. */
     public function flush_group(mixed $group): bool
     {
         $group = self::normalizeGroup($group);
         unset($this->cache[$group]);
-        return !$this->isPersistent($group) || $this->keyspaceFor($group)->flushGroup($group);
+        foreach (array_keys($this->cache[self::OTHER_SITES] ?? []) as $site) {
+            unset($this->cache[self::OTHER_SITES][$site][$group]);
+        }
+        return !$this->isPersistent($group) || $this->connection->flushGroup($group);
     }
 
     public function supports(mixed $feature): bool
@@ -349,8 +348,8 @@ final class ObjectCache
         return [
             'hits' => $this->cache_hits,
             'misses' => $this->cache_misses,
-            'round_trips' => $this->keyspaces->connection->roundTrips,
-            'error' => $this->keyspaces->connection->error(),
+            'round_trips' => $this->connection->roundTrips,
+            'error' => $this->connection->error(),
         ];
     }
 
@@ -362,7 +361,7 @@ final class ObjectCache
                 . '<strong>Round trips to coatcheck:</strong> %d</p><ul>',
             $this->cache_hits,
             $this->cache_misses,
-            $this->keyspaces->connection->roundTrips,
+            $this->connection->roundTrips,
         );
         $groups = $this->cache ?? [];
         ksort($groups);
@@ -450,7 +449,8 @@ final class ObjectCache
         }
         unset($this->cache[$group][$key]);
         if ($raw !== null) { // a corrupt value would block every add
-            $keyspace->send([['kv.del_if_eq', new CacheKey($keyspace, $group, $key), ['value' => $raw]]], false);
+            $cacheKey = new CacheKey($keyspace, $group, $key);
+            $keyspace->send([AllOptions::matches($cacheKey) ? ['kv.del', $cacheKey, []] : ['kv.del_if_eq', $cacheKey, ['value' => $raw]]]);
         }
     }
 
@@ -479,7 +479,8 @@ final class ObjectCache
             }
         }
         $keyspace = $this->keyspaceFor($group);
-        $responses = $condition === '' ? $keyspace->overwrite($calls) : $keyspace->send($calls, $condition !== 'nx');
+        $isUnconditional = $condition === '' && !isset(NotOptions::GROUPS[$group]);
+        $responses = $isUnconditional ? $keyspace->overwrite($calls) : $keyspace->send($calls);
         $written = array_intersect_key($cacheKeys, $calls);
         foreach ($written as $key => $cacheKey) {
             $stored[$key] = $this->finishWrite($condition, $cacheKey, $data[$key], $responses[$key] ?? null);
@@ -512,20 +513,31 @@ final class ObjectCache
      */
     private function buildWrite(string $condition, CacheKey $cacheKey, mixed $value, int $expire): array
     {
-        $isAllOptions = AllOptions::matches($cacheKey);
-        if ($isAllOptions && $condition !== 'nx') {
-            return ['kv.del', $cacheKey, []];
-        }
         $params = $this->buildSetParams($value, $expire);
         if ($params === null) {
             return [$condition === 'nx' ? 'kv.exists' : 'kv.del', $cacheKey, []];
         }
-        if ($isAllOptions) {
-            $params += $this->allOptions->consumeLease($cacheKey);
-        } elseif ($condition !== '') {
+        if (AllOptions::matches($cacheKey)) {
+            $swap = match ($condition) {
+                'nx' => $this->allOptions->buildAdd($cacheKey, $params['value']),
+                'xx' => null,
+                '' => $this->addsOption($value) ? null : $this->allOptions->buildOverwrite($cacheKey, $params['value']),
+            };
+            return $swap === null ? ['kv.del', $cacheKey, []] : ['kv.set', $cacheKey, $swap + $params];
+        }
+        if ($condition !== '') {
             $params[$condition] = true;
         }
         return ['kv.set', $cacheKey, $params];
+    }
+
+    /**
+     * Checks whether new autoloaded options include one that is not cached. If another request deletes
+     * that option first, core leaves the entry as it is, so its revision would not reveal the race.
+     */
+    private function addsOption(mixed $options): bool
+    {
+        return array_diff_key((array) $options, (array) ($this->cache['options']['alloptions'] ?? [])) !== [];
     }
 
     /**
@@ -540,12 +552,16 @@ final class ObjectCache
             return $this->storeLocally($condition, $cacheKey, $value);
         }
         if ($response instanceof CoatcheckException) {
-            $this->keyspaces->connection->logOnce($response->getMessage());
+            $this->connection->logOnce($response->getMessage());
             $this->storeLocally($condition, $cacheKey, $value);
             if ($condition !== 'nx') { // the previous value is stale now
                 $cacheKey->keyspace->send([['kv.del', $cacheKey, []]]);
             }
             return false;
+        }
+        if ($response === false && $condition === '') { // lost the race for alloptions
+            $cacheKey->keyspace->send([['kv.del', $cacheKey, []]]);
+            return $this->storeLocally($condition, $cacheKey, $value);
         }
         $isStored = is_bool($response) ? $response : match ($condition) {
             'nx' => $response === 0 && !$this->has($cacheKey->group, $cacheKey->key),
@@ -571,28 +587,35 @@ final class ObjectCache
     }
 
     /**
-     * @return int|float|false|null the new value; false if the key does not exist; null if the
-     *     daemon is unavailable
+     * @return int|float|false|null the new value; false if the key does not exist, or if a restart
+     *     has left the outcome unknown; null if the daemon is unavailable
      */
     private function incrementInDaemon(CacheKey $cacheKey, int $offset): int|float|false|null
     {
         $params = ['delta' => $offset, 'missing' => 'fail', 'floor' => 0];
-        $responses = $cacheKey->keyspace->send([['kv.incr_by', $cacheKey, $params]]);
+        $responses = $cacheKey->keyspace->send([['kv.incr_by', $cacheKey, $params]], isIdempotent: false);
         if ($responses === null || !$responses[0] instanceof CoatcheckException) {
             return $responses === null ? null : $responses[0] ?? false;
+        }
+        if ($responses[0]->isOutcomeUnknown()) {
+            return false;
         }
         // The daemon increments only integers. Fall back to compare-and-swap for other types.
         do {
             $raw = $cacheKey->keyspace->read($cacheKey->group, [$cacheKey->key])[0] ?? null;
             $value = is_string($raw) ? $this->codec->decode($raw) : null;
             if ($value === null) {
-                return $this->keyspaces->connection->error() === null ? false : null;
+                return $this->connection->error() === null ? false : null;
             }
             $new = self::sum($value[0], $offset);
             $params = ['value' => (string) $this->codec->encode($new), 'ifeq' => $raw, 'keepttl' => true];
-            $isSet = $cacheKey->keyspace->send([['kv.set', $cacheKey, $params]])[0] ?? null;
+            $isSet = $cacheKey->keyspace->send([['kv.set', $cacheKey, $params]], isIdempotent: false)[0] ?? null;
         } while ($isSet === false);
-        return $isSet === true ? $new : null;
+        return match ($isSet) {
+            true => $new,
+            null => null,
+            default => false,
+        };
     }
 
     /** Adds like WordPress core: non-numeric values count as 0, and the result is clamped at 0. */
@@ -615,7 +638,8 @@ final class ObjectCache
     private function keyspaceFor(string $group): Keyspace
     {
         $isGlobal = $this->site === null || isset($this->global_groups[$group]);
-        return $this->keyspaces->get($isGlobal ? Keyspaces::SHARED : (string) $this->site);
+        $name = $isGlobal ? Keyspace::SHARED : (string) $this->site;
+        return $this->keyspaces[$name] ??= new Keyspace($name, $this->connection);
     }
 
     private static function normalizeGroup(mixed $group): string

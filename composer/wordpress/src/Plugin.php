@@ -21,7 +21,6 @@ final class Plugin
         add_action('network_admin_menu', $page->addToMenu(...));
         add_action('admin_notices', $page->renderSetupNotice(...));
         add_action('admin_bar_menu', $page->addToAdminBar(...), 90);
-        add_action('wp_delete_site', static fn (\WP_Site $site) => $installation->flushDeletedSite((int) $site->blog_id));
         add_filter('plugin_action_links_' . plugin_basename($file), $page->addSettingsLink(...));
         register_deactivation_hook($file, static function (bool $isNetworkWide) use ($installation): void {
             // The drop-in is network-wide, so deactivating on a single site must not remove it.

@@ -8,19 +8,29 @@ use Coatcheck\Client\Client;
 use Coatcheck\Client\ClientInterface;
 
 /**
- * Configuration read from the constants in wp-config.php.
+ * Configuration read from the constants in wp-config.php and in the drop-in.
  */
 final class Settings
 {
     /** In seconds. Short, so that an unresponsive daemon cannot stall the site. */
-    private const DEFAULT_TIMEOUTS = ['connect_timeout' => 0.5, 'timeout' => 2.0];
+    private const DEFAULT_TIMEOUTS = ['connect_timeout' => 1.0, 'timeout' => 2.0];
+
+    /** Its length is fixed, so that no installation's is a prefix of another's. */
+    public readonly string $bucketPrefix;
+
+    /** @var array<string, int> the timeouts as INI settings; empty without the extension */
+    public readonly array $extensionTimeouts;
+
+    /** @var array<string, mixed> in seconds, by connection option */
+    private readonly array $timeouts;
 
     /**
      * @param string $dsn the daemon's socket; DSN options override the default timeouts
-     * @param string $prefix the bucket name prefix
+     * @param string $prefix identifies the installation; empty if none is configured
      * @param list<string> $ignoredGroups groups to treat as non-persistent
      * @param int $maxLifetimeSeconds the maximum TTL; 0 for no limit
      * @param bool $evictable whether a full daemon may evict the entries
+     * @param bool $isGraceful whether a request continues without the daemon during an outage
      */
     public function __construct(
         public readonly string $dsn,
@@ -28,32 +38,43 @@ final class Settings
         public readonly array $ignoredGroups = [],
         public readonly int $maxLifetimeSeconds = 0,
         public readonly bool $evictable = true,
+        public readonly bool $isGraceful = false,
     ) {
+        $this->bucketPrefix = 'wordpress:' . substr(hash('sha256', $prefix), 0, 16) . ':';
+        parse_str(explode('?', $dsn, 2)[1] ?? '', $options);
+        $this->timeouts = array_intersect_key($options, self::DEFAULT_TIMEOUTS) + self::DEFAULT_TIMEOUTS;
+        $extensionTimeouts = [];
+        foreach (extension_loaded('coatcheck') ? $this->timeouts : [] as $name => $seconds) {
+            $extensionTimeouts["coatcheck.{$name}_ms"] = (int) ceil((float) $seconds * 1000);
+        }
+        $this->extensionTimeouts = $extensionTimeouts;
     }
 
     public static function fromEnvironment(): self
     {
-        $customPrefix = self::constant('COATCHECK_PREFIX') . self::constant('WP_CACHE_KEY_SALT');
-        $database = [self::constant('DB_HOST'), self::constant('DB_NAME'), $GLOBALS['table_prefix'] ?? ''];
+        $configuredPrefix = self::constant('COATCHECK_PREFIX') . self::constant('WP_CACHE_KEY_SALT');
         return new self(
-            self::constant('COATCHECK_DSN') ?: (string) getenv('COATCHECK_DSN') ?: Client::getDefaultSocket(),
-            'wordpress:' . substr(hash('sha256', $customPrefix !== '' ? $customPrefix : implode("\0", $database)), 0, 16),
-            array_values((array) (defined('COATCHECK_IGNORED_GROUPS') ? constant('COATCHECK_IGNORED_GROUPS') : [])),
-            max(0, (int) self::constant('COATCHECK_MAX_LIFETIME')),
-            !defined('COATCHECK_EVICTABLE') || constant('COATCHECK_EVICTABLE'),
+            dsn: self::constant('COATCHECK_DSN') ?: (string) getenv('COATCHECK_DSN') ?: Client::getDefaultSocket(),
+            prefix: $configuredPrefix !== '' ? $configuredPrefix : self::qualifyPrefix(self::constant('COATCHECK_DROP_IN_PREFIX')),
+            ignoredGroups: array_values((array) (defined('COATCHECK_IGNORED_GROUPS') ? constant('COATCHECK_IGNORED_GROUPS') : [])),
+            maxLifetimeSeconds: max(0, (int) self::constant('COATCHECK_MAX_LIFETIME')),
+            evictable: !defined('COATCHECK_EVICTABLE') || constant('COATCHECK_EVICTABLE'),
+            isGraceful: (bool) self::constant('COATCHECK_GRACEFUL'),
         );
+    }
+
+    /**
+     * Returns the prefix of a site whose drop-in has the given one. A staging site is often a copy of
+     * the files with another database name or table prefix, and must not share the original's cache.
+     */
+    public static function qualifyPrefix(string $dropInPrefix): string
+    {
+        return $dropInPrefix === '' ? '' : implode('/', [$dropInPrefix, self::constant('DB_NAME'), $GLOBALS['table_prefix'] ?? '']);
     }
 
     public function client(): ClientInterface
     {
-        return Client::connect($this->dsn, array_diff_key(self::DEFAULT_TIMEOUTS, $this->parseDsnOptions()));
-    }
-
-    /** @return array<array-key, mixed> */
-    private function parseDsnOptions(): array
-    {
-        parse_str(explode('?', $this->dsn, 2)[1] ?? '', $options);
-        return $options;
+        return Client::connect($this->dsn, $this->timeouts);
     }
 
     private static function constant(string $name): string

@@ -88,9 +88,7 @@ final class ApiTest extends CacheTestCase
             self::assertSame(6, $cache->incr('hits'));
             self::assertSame(16, $cache->incr('hits', 10));
             self::assertSame(14, $this->request()->decr('hits', 2));
-            $bucket = $this->client()->bucket("$this->prefix:all");
-            $keys = preg_grep('/:hits$/', [...$bucket->keys()]);
-            self::assertEqualsWithDelta(95_000, $bucket->pttl(reset($keys)), 5000);
+            self::assertEqualsWithDelta(95_000, $this->bucketOf('default')->pttl('all:hits'), 5000);
             self::assertSame(0, $cache->decr('hits', 100));
             self::assertSame(0, $this->request()->get('hits'));
         }
@@ -214,6 +212,8 @@ final class ApiTest extends CacheTestCase
         $names = [['a', 'b:c'], ['a:b', 'c'], ['a', 'b-c'], ['a', 'b c'], ['1:a', 'b'], ['a', '1:b'], ['A', 'b:c']];
         $names[] = ['a', str_repeat('k', 70_000)];
         $names[] = ['a', str_repeat('k', 70_001)];
+        $names[] = [str_repeat('g', 300), 'a'];
+        $names[] = [str_repeat('g', 301), 'a'];
         $names[] = ['', 'a'];
         $writer = $this->request();
         foreach ($names as $index => [$group, $key]) {
@@ -283,23 +283,9 @@ final class ApiTest extends CacheTestCase
         foreach (['g', 'g', 'a:b', str_repeat('long', 500)] as $group) {
             $cache->set_multiple(array_fill_keys(range(1, 2500), 'value'), $group);
             $cache->flush_group($group);
-            self::assertCount(100, preg_grep('/:/', [...$this->client()->bucket("$this->prefix:all")->keys()]));
+            self::assertSame([], [...$this->bucketOf($group)->keys()]);
         }
         self::assertSame($kept, $this->request()->get_multiple(array_keys($kept), 'kept:1'));
-    }
-
-    public function testFlushOfSmallGroupScansOnlyOnePage(): void
-    {
-        $cache = $this->request();
-        $cache->set_multiple(array_fill_keys(range(1, 5000), 'value'), 'large');
-        $cache->set('key', 'value', 'small');
-        $cache->flush_group('small');
-        self::assertSame(1, array_count_values($this->transport->methods)['kv.scan']);
-        foreach (range(1, 6) as $ignored) {
-            $cache->flush_group('other');
-        }
-        $keys = [...$this->client()->bucket("$this->prefix:all")->keys()];
-        self::assertSame([], preg_grep('/:small:/', $keys), 'later flushes must continue the sweep');
     }
 
     public function testWarmRequestSendsOnlyPlainReads(): void
@@ -355,25 +341,11 @@ final class ApiTest extends CacheTestCase
         $this->request()->flush_group('g');
         self::assertFalse($cache->get('key', 'g', true));
         $cache->set('key', 'ours', 'g');
-        self::assertSame('ours', $this->request()->get('key', 'g'), 'set() must use the new generation');
+        self::assertSame('ours', $this->request()->get('key', 'g'));
         $this->request()->flush();
         $this->request()->set('key', 'theirs', 'g');
         $cache->delete('key', 'g');
-        self::assertFalse($this->request()->get('key', 'g'), 'delete() must use the new generation');
-    }
-
-    public function testLosingGenerationsRecordDoesNotResurrectFlushedEntries(): void
-    {
-        $generations = $this->client()->bucket("$this->prefix:all");
-        foreach ([$generations->del(...), static fn (string $key) => $generations->set($key, 'corrupt')] as $destroy) {
-            $cache = $this->request();
-            $cache->set('key', 'flushed', 'g');
-            $cache->flush_group('g');
-            $destroy('generations');
-            self::assertFalse($this->request()->get('key', 'g'));
-            $this->request()->set('key', 'value', 'h');
-            self::assertSame('value', $this->request()->get('key', 'h'));
-        }
+        self::assertFalse($this->request()->get('key', 'g'));
     }
 
     public function testSaltMismatchIsMiss(): void
@@ -405,11 +377,8 @@ final class ApiTest extends CacheTestCase
         $cache->set('key', 'value');
         $cache->set('key', 'value', 'posts');
         $cache->close();
-        $bucket = $this->client()->bucket("$this->prefix:all");
-        foreach ($bucket->keys() as $key) {
-            if (str_ends_with($key, ':key')) {
-                $bucket->set($key, 'O:8:"stdClass":1:{broken');
-            }
+        foreach (['default', 'posts'] as $group) {
+            self::assertTrue($this->bucketOf($group)->set('all:key', 'O:8:"stdClass":1:{broken', xx: true));
         }
         self::assertFalse($this->request()->get('key', '', false, $found));
         self::assertFalse($found);
@@ -439,7 +408,7 @@ final class ApiTest extends CacheTestCase
         $value = str_repeat('many words ', 2 << 20);
         $this->request()->set('key', $value);
         self::assertSame($value, $this->request()->get('key'));
-        $bucket = $this->client()->bucket("$this->prefix:all");
+        $bucket = $this->bucketOf('default');
         self::assertLessThan(1 << 20, max(array_map($bucket->strlen(...), [...$bucket->keys()])));
     }
 
@@ -483,7 +452,6 @@ final class ApiTest extends CacheTestCase
         self::assertFalse($this->request()->get('key'));
         self::assertSame('value', $this->request()->get('other'), 'the cache must not be flushed');
         self::assertSame('value', $this->request()->get('another'));
-        self::assertSame([], $this->database->listRows());
     }
 
     public function testExtremeIntegerArgumentsAreAccepted(): void
@@ -497,17 +465,13 @@ final class ApiTest extends CacheTestCase
         self::assertNull($cache->info()['error']);
     }
 
-    public function testExceedingFlushedGroupLimitFlushesKeyspace(): void
+    public function testAnyNumberOfGroupFlushesSparesOtherGroups(): void
     {
         $cache = $this->request();
         $cache->set('key', 'value', 'kept');
-        foreach (range(1, 500) as $number) {
-            $cache->flush_group("g$number");
+        foreach (range(1, 1000) as $number) {
+            self::assertTrue($cache->flush_group("g$number"));
         }
-        $cache->flush_group('g7');
         self::assertSame('value', $this->request()->get('key', 'kept'));
-        self::assertLessThan(60_000, strlen((string) $this->client()->bucket("$this->prefix:all")->get('generations')));
-        $cache->flush_group('g501');
-        self::assertFalse($this->request()->get('key', 'kept'));
     }
 }

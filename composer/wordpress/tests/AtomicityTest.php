@@ -144,7 +144,7 @@ final class AtomicityTest extends CacheTestCase
         self::assertSame([1 => false, 2 => false, 3 => false], $this->request()->get_multiple([1, 2, 3], 'posts'));
     }
 
-    public function testReadUsesNewGenerationAfterConcurrentFlush(): void
+    public function testReadSeesWriteAfterConcurrentFlush(): void
     {
         $editor = $this->request();
         self::assertFalse($editor->get(1, 'posts'));

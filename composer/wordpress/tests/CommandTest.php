@@ -18,11 +18,21 @@ final class CommandTest extends CacheTestCase
     {
         parent::setUp();
         $this->target = "$this->stateDirectory/object-cache.php";
+        // A wpdb in which the prefix is already stored. tests/compat/apps runs the queries on MariaDB.
+        $GLOBALS['wpdb'] = new class {
+            public string $base_prefix = 'wp_';
+
+            /** @param list<mixed> $arguments */
+            public function __call(string $method, array $arguments): string
+            {
+                return '0123456789abcdef';
+            }
+        };
     }
 
     protected function tearDown(): void
     {
-        unset($GLOBALS['sites'], $GLOBALS['wp_object_cache'], $GLOBALS['disallow_file_mods']);
+        unset($GLOBALS['wpdb'], $GLOBALS['sites'], $GLOBALS['wp_object_cache'], $GLOBALS['disallow_file_mods']);
     }
 
     public function testStatusReportsDropInAndDaemon(): void
@@ -47,7 +57,7 @@ final class CommandTest extends CacheTestCase
             $cache->close();
         }
         self::assertSame("success: The object cache is enabled.\n", $this->runCommand('enable'));
-        self::assertFileExists($this->target);
+        self::assertStringContainsString("'0123456789abcdef'", (string) file_get_contents($this->target));
         self::assertFalse($this->request(1)->get('key'));
         self::assertFalse($this->request(2)->get('key'));
         self::assertFalse($this->request(2)->get('key', 'users'));
@@ -58,7 +68,7 @@ final class CommandTest extends CacheTestCase
     public function testEnableFailsWhenDaemonIsUnavailable(): void
     {
         $this->socket = "$this->stateDirectory/missing.sock";
-        self::assertStringStartsWith('error: Cannot enable the object cache', $this->runCommand('enable'));
+        self::assertStringStartsWith("error: coatcheck at $this->socket", $this->runCommand('enable'));
         self::assertFileDoesNotExist($this->target);
     }
 
@@ -85,7 +95,7 @@ final class CommandTest extends CacheTestCase
         self::assertStringContainsString('"Another Cache". Disable it or delete', $this->runCommand('status'));
     }
 
-    public function testFlushAffectsOtherSitesOnlyWithNetworkFlag(): void
+    public function testFlushAffectsAllSites(): void
     {
         $GLOBALS['sites'] = [2, 3];
         foreach ([2, 3] as $site) {
@@ -93,9 +103,15 @@ final class CommandTest extends CacheTestCase
         }
         self::assertSame("success: The cache was flushed.\n", $this->runCommand('flush'));
         self::assertFalse($this->request(2)->get('key'));
-        self::assertSame('value', $this->request(3)->get('key'));
-        $this->runCommand('flush', [], ['network' => true]);
         self::assertFalse($this->request(3)->get('key'));
+    }
+
+    public function testEnablingTwiceDoesNotFlush(): void
+    {
+        $this->runCommand('enable');
+        $this->request()->set('key', 'value');
+        self::assertStringStartsWith('success: ', $this->runCommand('enable'));
+        self::assertSame('value', $this->request()->get('key'));
     }
 
     public function testFlushClearsLocalCache(): void
@@ -107,14 +123,10 @@ final class CommandTest extends CacheTestCase
         self::assertFalse($cache->get('key'));
     }
 
-    public function testFailedFlushReportsErrorAndIsAppliedLater(): void
+    public function testFailedFlushReportsError(): void
     {
-        $this->request()->set('key', 'value');
-        $socket = $this->socket;
         $this->socket = "$this->stateDirectory/missing.sock";
-        self::assertStringStartsWith('error: ', $this->runCommand('flush'));
-        $this->socket = $socket;
-        self::assertFalse($this->request()->get('key'));
+        self::assertStringStartsWith("error: coatcheck at $this->socket", $this->runCommand('flush'));
     }
 
     /** Runs a subcommand and returns its output. */

@@ -26,11 +26,11 @@ final class DropInTest extends CacheTestCase
     public function testInstallUpdateAndRemove(): void
     {
         self::assertSame('disabled', $this->dropIn->state());
-        $this->dropIn->install();
+        $this->dropIn->install('0123');
         self::assertSame('enabled', $this->dropIn->state());
         file_put_contents($this->dropIn->target, "\n", FILE_APPEND);
         self::assertSame('outdated', $this->dropIn->state());
-        $this->dropIn->install();
+        $this->dropIn->install('0123');
         self::assertSame('enabled', $this->dropIn->state());
         $this->dropIn->remove();
         $this->dropIn->remove();
@@ -41,13 +41,13 @@ final class DropInTest extends CacheTestCase
     {
         $this->expectException(\RuntimeException::class);
         $this->expectExceptionMessage('manually');
-        (new DropIn(self::SOURCE, "$this->contentDir/missing/object-cache.php"))->install();
+        (new DropIn(self::SOURCE, "$this->contentDir/missing/object-cache.php"))->install('0123');
     }
 
     public function testSignaturesAndResultsMatchCore(): void
     {
         $core = [$this->runScenario('signatures'), $this->runScenario('values')];
-        $this->dropIn->install();
+        $this->dropIn->install('0123');
         self::assertSame($core[1], $this->runScenario('values'));
         $signatures = $this->runScenario('signatures');
         self::assertEquals($core[0], array_intersect_key($signatures, $core[0]));
@@ -60,46 +60,59 @@ final class DropInTest extends CacheTestCase
     {
         $core = $this->runScenario('arguments');
         self::assertGreaterThan(800, count($core));
-        $this->dropIn->install();
+        $this->dropIn->install('0123');
         self::assertSame([], array_diff_assoc($core, $this->runScenario('arguments')));
     }
 
     public function testFallsBackToCoreCacheWhenPluginIsMissing(): void
     {
-        $this->dropIn->install();
+        $this->dropIn->install('0123');
         unlink("$this->contentDir/plugins/coatcheck");
         self::assertFalse($this->runScenario('uses-drop-in', $log));
         self::assertStringContainsString("$this->contentDir/plugins/coatcheck", $log);
-        self::assertStringContainsString('wp coatcheck flush --network', $log);
+        self::assertStringContainsString('wp coatcheck flush', $log);
     }
 
     public function testSupportsDefaultConstructionAndPropertyReset(): void
     {
-        $this->dropIn->install();
+        $this->dropIn->install('0123');
         self::assertSame(['value', 'new'], $this->runScenario('second-instance', $log));
         self::assertSame('', $log);
     }
 
     public function testIgnoredGroupsAndMaxLifetimeAreApplied(): void
     {
-        $this->dropIn->install();
+        $this->dropIn->install('0123');
         $constants = ['COATCHECK_IGNORED_GROUPS' => ['ignored'], 'COATCHECK_MAX_LIFETIME' => 60, 'COATCHECK_PREFIX' => $this->prefix];
         $this->runScenario('set', constants: $constants);
         self::assertSame(['value', false], $this->runScenario('get', constants: $constants));
-        $bucket = $this->client()->bucket('wordpress:' . substr(hash('sha256', $this->prefix), 0, 16) . ':all');
-        $keys = preg_grep('/:key$/', [...$bucket->keys()]);
-        self::assertCount(1, $keys);
-        self::assertEqualsWithDelta(60_000, $bucket->pttl(reset($keys)), 30_000);
+        self::assertEqualsWithDelta(60_000, $this->bucketOf('default')->pttl('all:key'), 30_000);
     }
 
-    public function testReenablingFlushesCache(): void
+    public function testDisabledConstantSelectsCoreCache(): void
     {
-        $this->dropIn->install();
-        $this->runScenario('set');
+        $this->dropIn->install('0123');
         self::assertFalse($this->runScenario('uses-drop-in', constants: ['COATCHECK_DISABLED' => true]));
-        self::assertSame([false, false], $this->runScenario('get'));
-        $this->runScenario('set');
-        self::assertSame(['value', 'value'], $this->runScenario('get'), 'the flush must not repeat');
+    }
+
+    public function testHostsShareCacheButCopiesOfSiteDoNot(): void
+    {
+        $this->dropIn->install(bin2hex($this->prefix));
+        $site = ['DB_HOST' => 'db', 'DB_NAME' => 'shop'];
+        $this->runScenario('set', constants: $site);
+        self::assertSame(['value', 'value'], $this->runScenario('get', constants: ['DB_HOST' => 'db:3306'] + $site));
+        self::assertSame([false, false], $this->runScenario('get', constants: ['DB_NAME' => 'staging'] + $site));
+        self::assertSame([false, false], $this->runScenario('get', constants: ['COATCHECK_PREFIX' => $this->prefix] + $site));
+    }
+
+    public function testManualCopyRequiresPrefixConstant(): void
+    {
+        copy(self::SOURCE, $this->dropIn->target);
+        self::assertSame('enabled', $this->dropIn->state());
+        self::assertStringContainsString('define COATCHECK_PREFIX', $this->runScenario('uses-drop-in'));
+        foreach (['COATCHECK_PREFIX', 'WP_CACHE_KEY_SALT'] as $name) {
+            self::assertTrue($this->runScenario('uses-drop-in', constants: [$name => $this->prefix]));
+        }
     }
 
     /** @param array<string, mixed> $constants wp-config.php constants */

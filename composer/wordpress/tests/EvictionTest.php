@@ -5,7 +5,7 @@ declare(strict_types=1);
 namespace Coatcheck\WordPress\Tests;
 
 use Coatcheck\Client\Tests\Support\Daemon;
-use Coatcheck\WordPress\Keyspaces;
+use Coatcheck\WordPress\Connection;
 use Coatcheck\WordPress\ObjectCache;
 use Coatcheck\WordPress\Settings;
 use Coatcheck\WordPress\Tests\Support\CacheTestCase;
@@ -40,22 +40,10 @@ final class EvictionTest extends CacheTestCase
         self::assertSame([], array_filter($this->request()->get_multiple(['set', 'added', 'first', 'second', 'counter'])));
     }
 
-    public function testGenerationsAreNotEvicted(): void
-    {
-        $bucket = $this->client()->bucket("$this->prefix:" . Keyspaces::SHARED);
-        $this->request()->set('key', 1);
-        $this->daemon->overflow();
-        self::assertSame(1, $bucket->exists('generations'));
-
-        $this->request()->flush_group('posts');
-        $this->daemon->overflow();
-        self::assertSame(1, $bucket->exists('generations'));
-    }
-
     public function testSiteCanOptOut(): void
     {
         $settings = new Settings($this->socket, $this->prefix, evictable: false);
-        (new ObjectCache(Keyspaces::fromSettings($settings), null))->set('key', 1);
+        (new ObjectCache(new Connection($settings), null))->set('key', 1);
         $this->daemon->overflow();
 
         self::assertSame(1, $this->request()->get('key'));

@@ -27,31 +27,34 @@ final class MultisiteTest extends CacheTestCase
         self::assertSame('value', $single->get('key'), 'switch_to_blog() is a no-op without multisite');
     }
 
-    public function testFlushIsPerSiteAndMainSiteFlushesGlobalGroups(): void
+    public function testFlushOfAnySiteFlushesNetwork(): void
     {
-        foreach ([1, 2, 12] as $site) {
-            $this->request($site)->set('key', $site);
+        foreach ([1, 2] as $flushingSite) {
+            foreach ([1, 2, 12] as $site) {
+                $this->request($site)->set('key', $site);
+            }
+            $this->request(1)->set('key', 'global', 'global-group');
+            self::assertTrue($this->request($flushingSite)->flush());
+            foreach ([1, 2, 12] as $site) {
+                self::assertFalse($this->request($site)->get('key'));
+            }
+            self::assertFalse($this->request(2)->get('key', 'global-group'));
         }
-        $this->request(1)->set('key', 'global', 'global-group');
-        self::assertTrue($this->request(2)->flush());
-        self::assertFalse($this->request(2)->get('key'));
-        self::assertSame(1, $this->request(1)->get('key'));
-        self::assertSame('global', $this->request(2)->get('key', 'global-group'));
-        self::assertTrue($this->request(1)->flush());
-        self::assertFalse($this->request(2)->get('key', 'global-group'));
-        self::assertSame(12, $this->request(12)->get('key'));
     }
 
-    public function testFlushGroupIsPerSiteUnlessGroupIsGlobal(): void
+    public function testFlushGroupAppliesToAllSites(): void
     {
-        foreach ([1, 2] as $site) {
-            $this->request($site)->set('key', $site, 'g');
-        }
-        $this->request(1)->set('key', 'global', 'users');
-        $this->request(1)->flush_group('g');
-        self::assertFalse($this->request(1)->get('key', 'g'));
-        self::assertSame(2, $this->request(2)->get('key', 'g'));
-        $this->request(2)->flush_group('users');
+        $cache = $this->request(2);
+        $cache->set('key', 2, 'g');
+        $cache->switch_to_blog(1);
+        $cache->set('key', 1, 'g');
+        $cache->set('key', 'global', 'users');
+        $cache->flush_group('g');
+        self::assertFalse($cache->get('key', 'g'));
+        $cache->switch_to_blog(2);
+        self::assertFalse($cache->get('key', 'g'));
+        self::assertSame('global', $this->request(1)->get('key', 'users'));
+        $cache->flush_group('users');
         self::assertFalse($this->request(1)->get('key', 'users'));
     }
 

@@ -35,6 +35,42 @@ final class OptionsTest extends CacheTestCase
         }
     }
 
+    public function testUpdatesThatDoNotOverlapStayCached(): void
+    {
+        $options = $this->options(); // its first update follows a miss
+        foreach ([$options, $options, $this->options()] as $number => $request) {
+            iterator_count($request->update('loaded', "value $number"));
+            self::assertSame("value $number", $this->request()->get('alloptions', 'options')['loaded'] ?? null);
+        }
+    }
+
+    public function testUpdateIsNotCachedAfterOthersHaveRestoredOldValue(): void
+    {
+        $slow = $this->options()->update('loaded', 'slow');
+        $slow->current();
+        iterator_count($this->options()->update('loaded', 'new'));
+        iterator_count($this->options()->update('loaded', 'old'));
+        $slow->next();
+        $this->assertCacheMatchesDatabase();
+    }
+
+    public function testOptionThatIsDeletedWhileBeingAddedIsNotCached(): void
+    {
+        $add = $this->options()->update('added', 'value');
+        $add->current();
+        iterator_count($this->options()->delete('added'));
+        $add->next();
+        self::assertFalse($this->options()->get('added'));
+    }
+
+    public function testCorruptAllOptionsIsReplaced(): void
+    {
+        $this->bucketOf('options')->set('all:alloptions', '0123456789abcdefa:1:{broken');
+        $this->options()->loadAllOptions();
+        $this->options()->loadAllOptions();
+        self::assertIsArray($this->request()->get('alloptions', 'options'));
+    }
+
     public function testConcurrentUpdatesMatchDatabase(): void
     {
         foreach (range(1, 20) as $round) {

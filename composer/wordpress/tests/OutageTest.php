@@ -4,13 +4,17 @@ declare(strict_types=1);
 
 namespace Coatcheck\WordPress\Tests;
 
+use Coatcheck\Client\ExceptionFactory;
 use Coatcheck\Client\Tests\Support\Daemon;
-use Coatcheck\WordPress\MissedWrites;
+use Coatcheck\ConnectionException;
+use Coatcheck\RefusedException;
+use Coatcheck\UnavailableException;
+use Coatcheck\WordPress\Connection;
+use Coatcheck\WordPress\ObjectCache;
 use Coatcheck\WordPress\Tests\Support\CacheTestCase;
-use PHPUnit\Framework\Attributes\DataProvider;
 
 /**
- * Tests that requests succeed during a daemon outage and that no stale entry is served afterwards.
+ * Tests outages and restarts of the daemon, in graceful mode unless a test turns it off.
  */
 final class OutageTest extends CacheTestCase
 {
@@ -22,6 +26,7 @@ final class OutageTest extends CacheTestCase
         $this->daemon = Daemon::start();
         $this->socket = $this->daemon->socket;
         $this->timeoutSeconds = 0.5;
+        $this->isGraceful = true;
     }
 
     public function testFallsBackToLocalCacheAndLogsOnce(): void
@@ -86,83 +91,6 @@ final class OutageTest extends CacheTestCase
         $this->daemon->resume();
     }
 
-    /** @dataProvider provideWrites */
-    #[DataProvider('provideWrites')]
-    public function testMissedWriteTriggersFlushAfterOutage(callable $write): void
-    {
-        $cache = $this->request();
-        $cache->set('key', 'old', 'g');
-        $cache->add('alloptions', ['a' => 'old'], 'options');
-        $this->daemon->pause();
-        $this->captureLog(function () use ($write): void {
-            $write($this->request());
-        });
-        $this->daemon->resume();
-        $cache = $this->request();
-        self::assertFalse($cache->get('key', 'g'));
-        self::assertFalse($cache->get('alloptions', 'options'));
-        $cache->set('key', 'new', 'g');
-        self::assertSame('new', $this->request()->get('key', 'g'), 'the flush must not repeat');
-    }
-
-    /** @return array<string, array{callable}> */
-    public static function provideWrites(): array
-    {
-        return [
-            'set' => [static fn ($cache) => $cache->set('key', 'new', 'g')],
-            'delete' => [static fn ($cache) => $cache->delete('key', 'g')],
-            'incr' => [static fn ($cache) => $cache->incr('key', 1, 'g')],
-            'options' => [static fn ($cache) => $cache->set('alloptions', ['a' => 'new'], 'options')],
-            'flush' => [static fn ($cache) => $cache->flush()],
-            'flush_group' => [static fn ($cache) => $cache->flush_group('g')],
-        ];
-    }
-
-    public function testMissedAddDoesNotTriggerFlush(): void
-    {
-        $this->request()->set('key', 'value');
-        $this->daemon->pause();
-        $this->captureLog(function (): void {
-            $cache = $this->request();
-            $cache->get('other');
-            $cache->add('other', 'value');
-        });
-        $this->daemon->resume();
-        self::assertSame('value', $this->request()->get('key'));
-    }
-
-    public function testExplicitFlushHandlesPendingMarker(): void
-    {
-        (new MissedWrites())->record('all');
-        $cache = $this->request();
-        $cache->flush();
-        $cache->set('key', 'value');
-        self::assertSame('value', $this->request()->get('key'));
-    }
-
-    public function testMissedWriteFlushesOnlyAffectedSite(): void
-    {
-        $this->request(1)->set('key', 'value');
-        $this->request(2)->set('key', 'value');
-        $this->daemon->pause();
-        $this->captureLog(function (): void {
-            $this->request(2)->delete('key');
-        });
-        $this->daemon->resume();
-        self::assertSame('value', $this->request(1)->get('key'));
-        self::assertFalse($this->request(2)->get('key'));
-    }
-
-    public function testTimedOutWriteRecordsMarker(): void
-    {
-        $cache = $this->request();
-        $cache->delete(1, 'posts');
-        $cache->close();
-        $this->daemon->pause();
-        $this->captureLog(static fn () => $cache->delete(2, 'posts'));
-        self::assertCount(1, $this->database->listRows(), 'the next request flushes');
-    }
-
     public function testFlushRuntimeResetsCircuitBreaker(): void
     {
         $worker = $this->request();
@@ -174,55 +102,57 @@ final class OutageTest extends CacheTestCase
         self::assertSame('again', $this->request()->get('key'));
     }
 
-    public function testWriteMissedByOneHostFlushesTheOthers(): void
+    public function testOutageFailsRequestByDefault(): void
     {
-        foreach (['first', 'second'] as $password) {
-            $this->request()->set('password', $password);
-            self::assertSame($password, $this->request()->get('password'));
-            $this->socket = "$this->stateDirectory/stopped.sock";
-            $this->captureLog(fn () => $this->request()->delete('password'));
-            $this->socket = $this->daemon->socket;
-            self::assertFalse($this->request()->get('password'));
-            self::assertSame(['generations'], [...$this->client()->bucket("$this->prefix:all")->keys()]);
+        $this->isGraceful = false;
+        $this->socket = "$this->stateDirectory/missing.sock";
+        $this->expectExceptionMessageMatches('/object cache: .*missing.sock: no such socket.*wp coatcheck disable/');
+        $this->request()->get('key');
+    }
+
+    public function testRejectedUserFailsEvenInGracefulMode(): void
+    {
+        $cache = $this->request();
+        $this->transport->errors = [ExceptionFactory::create(RefusedException::class, 'wrong user', ['reason' => 'uid'])];
+        $this->expectExceptionMessage('wrong user');
+        $cache->get('key');
+    }
+
+    public function testHungDaemonCostsConfiguredTimeoutWithEitherTransport(): void
+    {
+        $this->isGraceful = false;
+        $previous = ini_set('coatcheck.socket', $this->socket);
+        $timeout = ini_get('coatcheck.timeout_ms');
+        $cache = new ObjectCache(new Connection($this->settings()));
+        $cache->set('key', 'value');
+        $this->daemon->pause();
+        try {
+            $this->expectExceptionMessageMatches('/no response within (500 ms|0.5 s|the timeout)/');
+            $cache->delete('key');
+        } finally {
+            $this->daemon->resume();
+            ini_set('coatcheck.socket', (string) $previous);
+            self::assertSame($timeout, ini_get('coatcheck.timeout_ms'), 'sessions must keep their timeout');
         }
     }
 
-    public function testCacheIsNotTrustedIfDatabaseFails(): void
+    public function testCallsWaitForRestart(): void
     {
-        $this->request()->set('key', 'value');
-        $this->database->isDown = true;
-        $lines = $this->captureLog(function (): void {
-            $cache = $this->request();
-            self::assertFalse($cache->get('key'));
-            $cache->delete_multiple(['a']);
-            $cache->delete_multiple(['b']);
-        });
-        self::assertCount(2, $lines, implode("\n", $lines));
-        self::assertStringContainsString('wp coatcheck flush --network', $lines[1]);
-    }
-
-    public function testMarkerQueriesPreserveResultOfCallersQuery(): void
-    {
-        $this->database->insert_id = 42;
-        (new MissedWrites())->record('all');
-        $this->request()->get('key');
-        self::assertSame(42, $this->database->insert_id);
-    }
-
-    public function testQueryFilterMayUseCache(): void
-    {
-        $this->request()->set('key', 'value');
+        $this->isGraceful = false;
+        $restart = [
+            ExceptionFactory::create(UnavailableException::class, 'stopping', ['reason' => 'stopping']),
+            ExceptionFactory::create(UnavailableException::class, 'starting', ['reason' => 'starting']),
+        ];
+        $lost = ExceptionFactory::create(ConnectionException::class, 'closed', [], true);
         $cache = $this->request();
-        $this->database->filter = static fn () => $cache->get('setting');
-        self::assertSame('value', $cache->get('key'));
-        self::assertNull($cache->info()['error']);
-    }
-
-    public function testPageCacheWorksBeforeDatabaseIsConnected(): void
-    {
-        (new MissedWrites())->record('all');
-        $this->request()->set('page', 'html');
-        unset($GLOBALS['wpdb']);
-        self::assertSame('html', $this->request()->get('page'));
+        $this->transport->errors = [$lost, ...$restart];
+        self::assertTrue($cache->set('counter', 1));
+        $this->transport->errors = [$lost, ...$restart];
+        self::assertSame(1, $cache->get('counter', '', true));
+        $this->transport->errors = $restart;
+        self::assertSame(2, $cache->incr('counter'));
+        $this->transport->errors = [$lost];
+        self::assertFalse($cache->incr('counter'));
+        self::assertSame(3, $cache->get('counter'), 'an increment must not be repeated');
     }
 }

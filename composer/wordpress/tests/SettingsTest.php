@@ -24,14 +24,4 @@ final class SettingsTest extends TestCase
         $this->expectException(\Coatcheck\InvalidArgumentException::class);
         (new Settings(Daemon::sharedSocket() . '?timeout=-1', 'prefix'))->client();
     }
-
-    public function testPrefixDependsOnTablePrefix(): void
-    {
-        $GLOBALS['table_prefix'] = 'one_';
-        $one = Settings::fromEnvironment()->prefix;
-        self::assertSame($one, Settings::fromEnvironment()->prefix);
-        $GLOBALS['table_prefix'] = 'two_';
-        self::assertNotSame($one, Settings::fromEnvironment()->prefix);
-        unset($GLOBALS['table_prefix']);
-    }
 }

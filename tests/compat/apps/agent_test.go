@@ -45,7 +45,8 @@ func TestAgent_FrameworksFailFastWithoutQuorum(t *testing.T) {
 	}
 }
 
-// checkQuorumLoss verifies that WordPress falls back to its database without delay.
+// checkQuorumLoss verifies that WordPress fails, or falls back to its database in graceful mode,
+// without delay.
 func (w *wordpress) checkQuorumLoss(cluster *harness.Cluster) {
 	b := w.newBrowser()
 	b.expectBody("/?probe=update&name=probe_0&value=before", "updated")
@@ -53,12 +54,15 @@ func (w *wordpress) checkQuorumLoss(cluster *harness.Cluster) {
 	healthy := harness.MeasureFastest(readOption)
 	w.t.Log("WordPress with a quorum:", healthy)
 	cluster.BreakQuorum(w.Daemon)
+	w.expectErrorPage("quorum")
+	w.setOverride("graceful", "")
 	harness.RequireFasterThan(w.t, "WordPress without a quorum", healthy+maxOutageDelay, readOption)
 	b.expectBody("/?probe=update&name=probe_0&value=during-outage", "updated")
 	for _, server := range cluster.Servers[1:] {
 		server.Start()
 	}
 	w.AwaitMetric("coatcheck_cluster_groups_leaderless", 0)
+	w.mustRunWP("coatcheck", "flush")
 	b.expectBody("/?probe=option&name=probe_0", "during-outage")
 	w.awaitPersistentCache()
 	b.expectBody("/?probe=stale", "")

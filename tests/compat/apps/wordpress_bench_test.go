@@ -108,7 +108,7 @@ func (w *wordpress) useRedisCache(plugin string) {
 	w.t.Helper()
 	socket := harness.StartRedis(w.t)
 	harness.Must(w.t, os.Chmod(socket, 0o666))
-	harness.Must(w.t, os.WriteFile(filepath.Join(w.app, "public/redis"), []byte(socket), 0o644))
+	w.setOverride("socket", socket)
 	cp(w.t, "-rL", plugin, filepath.Join(w.content, "plugins/redis-cache"))
 	cp(w.t, filepath.Join(plugin, "includes/object-cache.php"), w.content)
 	w.newBrowser().expectBody("/?probe=info", "WP_Object_Cache")

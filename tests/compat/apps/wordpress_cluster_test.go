@@ -1,6 +1,7 @@
 package apps
 
 import (
+	"crypto/rand"
 	"fmt"
 	"net/url"
 	"path/filepath"
@@ -13,7 +14,8 @@ import (
 // installDropIn enables the object cache without the settings page.
 func (w *wordpress) installDropIn() {
 	w.t.Helper()
-	cp(w.t, filepath.Join(w.content, "plugins/coatcheck/dropin/object-cache.php"), w.content)
+	w.getPage("/?probe=activate&name=coatcheck/coatcheck.php")
+	w.mustRunWP("coatcheck", "enable")
 	w.newBrowser().expectBody("/?probe=info", `Coatcheck\WordPress\ObjectCache`)
 }
 
@@ -26,23 +28,24 @@ func (s wordpressFixture) checkHosts(a *wordpress) {
 	first, second := a.newBrowser(), b.newBrowser()
 	first.expectBody("/?probe=set-password&value=old", "set")
 	second.expectBody("/?probe=check-password&value=old", "accepted")
+	first.expectBody("/?probe=set-password&value=new", "set")
+	second.expectBody("/?probe=check-password&value=old", "rejected")
 	a.Stop()
-	for _, change := range [][2]string{{"old", "new"}, {"new", "a+long+passphrase"}} {
-		first.expectBody("/?probe=set-password&value="+change[1], "set")
-		second.expectBody("/?probe=check-password&value="+change[0], "rejected")
-		second.expectBody("/?probe=check-password&value="+change[1], "accepted")
-	}
+	a.expectErrorPage("connection refused")
+	b.checkWarmPageSendsNothing()
 	a.Start()
 	a.awaitPersistentCache()
 	second.expectBody("/?probe=get&name=persistent", a.getPage("/?probe=get&name=persistent"))
 }
 
 // checkWarmPageSendsNothing verifies that the near cache serves every read of a page, and that the
-// page writes nothing.
+// page writes nothing, even directly after the flush of an unrelated group.
 func (w *wordpress) checkWarmPageSendsNothing() {
 	w.t.Helper()
 	for _, path := range []string{"/", "/?p=1"} {
 		harness.Eventually(w.t, harness.Timeout, path+" sends no cache request", func() (bool, string) {
+			// Each attempt flushes another group, because 1 in 256 shares its counter with a given one.
+			w.newBrowser().expectBody("/?probe=flush-groups&count=1&name="+rand.Text(), "flushed")
 			before := w.TryMetrics()
 			w.expectPageContains(path, "Hello world!")
 			var sent []string

@@ -58,6 +58,7 @@ func TestWordPress(t *testing.T) {
 			}
 			fixture.startSiteWith(t, "differential", cfg).checkDifferential()
 		},
+		"redis-cache": fixture.checkAgainstRedisCache,
 		"multisite": func(t *testing.T) {
 			fixture.startSite(t, "network", false).checkMultisiteFlush()
 		},
@@ -89,11 +90,10 @@ func (w *wordpress) checkSingleSite() {
 	w.checkCounterUnderDatabaseLock()
 	w.checkAddHasOneWinner()
 	w.checkSettingsPage(admin)
-	w.newBrowser().expectBody("/?probe=columns", "ID")
-	w.newBrowser().expectBody("/?probe=locked-marker", "non-persistent")
-	w.awaitPersistentCache()
+	w.checkRestartsFailNoPage()
 	w.checkUnresponsiveDaemon()
 	w.checkDaemonOutage(admin)
+	w.checkPermissionErrorFails()
 	w.disableCache(admin)
 }
 
@@ -111,17 +111,17 @@ func (w *wordpress) checkMultisiteFlush() {
 	for _, site := range []string{"", "/two"} {
 		b.expectBody(site+"/?probe=set&name=key&value=site"+url.QueryEscape(site), "set")
 	}
+	b.expectBody("/?probe=get&name=key", "'site'")
 	b.expectBody("/two/?probe=update&name=blogname&value=Second", "updated")
 	b.expectBody("/two/?probe=flush", "flushed")
 	b.expectBody("/two/?probe=get&name=key", "false")
-	b.expectBody("/?probe=get&name=key", "'site'")
-	b.expectBody("/two/?probe=set&name=key&value=again", "set")
-	b.expectBody("/?probe=flush", "flushed")
 	b.expectBody("/?probe=get&name=key", "false")
-	b.expectBody("/two/?probe=get&name=key", "'again'")
 	b.expectBody("/two/?probe=option&name=blogname", "Second")
 	b.expectBody("/?probe=stale", "")
 	b.expectBody("/two/?probe=stale", "")
+
+	w.setOverride("socket", w.Path("missing"))
+	w.expectErrorPage("no such socket")
 }
 
 // wordpress is a site that runs WordPress.
@@ -232,8 +232,7 @@ func (s wordpressFixture) startHost(t *testing.T, name string, cfg siteConfig) *
 	cfg.workers = cmp.Or(cfg.workers, 8)
 	cfg.env = map[string]string{"WORDPRESS_DATABASE": name, "WORDPRESS_DATABASE_SOCKET": s.socket}
 	w := &wordpress{site: startSite(t, cfg)}
-	w.address = w.pool.Web.Listener.Addr().String()
-	w.pool.Web.URL = "http://" + wordpressHost
+	w.directBrowsersToPool()
 	public := filepath.Join(w.app, "public")
 	w.content = filepath.Join(public, "wp-content")
 	cp(t, "-rl", s.files+"/.", public)
@@ -242,15 +241,25 @@ func (s wordpressFixture) startHost(t *testing.T, name string, cfg siteConfig) *
 	return w
 }
 
-// runPHP runs the PHP CLI in the site's environment. Any output fails the test.
-func (w *wordpress) runPHP(args ...string) {
-	w.t.Helper()
+func (w *wordpress) directBrowsersToPool() {
+	w.address = w.pool.Web.Listener.Addr().String()
+	w.pool.Web.URL = "http://" + wordpressHost
+}
+
+// newPHPCommand returns a command that runs the PHP CLI in the site's environment.
+func (w *wordpress) newPHPCommand(args ...string) *exec.Cmd {
 	cmd := exec.Command("php", args...)
 	cmd.Env = append(os.Environ(), "COATCHECK_SOCKET="+w.Socket(), "WORDPRESS_HOST="+wordpressHost)
 	for name, value := range w.config.env {
 		cmd.Env = append(cmd.Env, name+"="+value)
 	}
-	out, err := cmd.CombinedOutput()
+	return cmd
+}
+
+// runPHP runs the PHP CLI. Any output fails the test.
+func (w *wordpress) runPHP(args ...string) {
+	w.t.Helper()
+	out, err := w.newPHPCommand(args...).CombinedOutput()
 	if err != nil || len(out) > 0 {
 		w.t.Fatalf("php %s: %v\n%s", strings.Join(args, " "), err, out)
 	}
@@ -536,8 +545,34 @@ func (w *wordpress) checkSettingsPage(admin *browser) {
 	}
 }
 
+// checkRestartsFailNoPage stops and kills the daemon while requests write to it continuously.
+func (w *wordpress) checkRestartsFailNoPage() {
+	w.t.Helper()
+	b := w.newBrowser()
+	for _, stop := range []func(){func() { w.Stop() }, func() { w.Kill() }} {
+		ctx, cancel := context.WithCancel(w.t.Context())
+		var requests sync.WaitGroup
+		for _, path := range []string{"/", "/?probe=flush-groups&name=g&count=500", "/?probe=flush-groups&name=h&count=500"} {
+			requests.Go(func() {
+				for ctx.Err() == nil {
+					if body, err := b.get(path); err != nil || body == "not flushed" {
+						w.t.Errorf("%s during a restart: %.100q, %v", path, body, err)
+						return
+					}
+				}
+			})
+		}
+		w.getPage("/") // lets the other requests start
+		stop()
+		w.Start()
+		cancel()
+		requests.Wait()
+	}
+}
+
 func (w *wordpress) checkUnresponsiveDaemon() {
 	w.t.Helper()
+	defer w.setOverride("graceful", "")()
 	w.Pause(w.t)
 	before := len(w.pool.Log())
 	var requests sync.WaitGroup
@@ -559,6 +594,9 @@ func (w *wordpress) checkUnresponsiveDaemon() {
 	if len(timeouts) == 0 || slices.Max(slices.Collect(maps.Values(timeouts))) > 1 {
 		w.t.Errorf("timeouts by worker = %v, want at most one each, and at least one in total", timeouts)
 	}
+	if w.config.extension && !strings.Contains(w.pool.Log()[before:], "no response within 2000 ms") {
+		w.t.Errorf("the extension did not use the timeout of the object cache:\n%s", w.pool.Tail())
+	}
 	w.Resume()
 	w.awaitPersistentCache()
 }
@@ -571,12 +609,15 @@ func (w *wordpress) checkDaemonOutage(admin *browser) {
 	b := w.newBrowser()
 	b.expectBody("/?probe=update&name=probe_0&value=before", "updated")
 	w.Kill()
+	w.expectErrorPage("connection refused")
+	defer w.setOverride("graceful", "")()
 	w.expectPageContains("/", "The first post")
 	w.publish(admin, "Written without a daemon")
 	w.expectPageContains("/", "Written without a daemon")
 	b.expectBody("/?probe=update&name=probe_0&value=during-outage", "updated")
 	b.expectBody("/?probe=update&name=probe_new&value=during-outage", "updated")
 	w.Start()
+	w.mustRunWP("coatcheck", "flush")
 	w.expectPageContains("/", "Written without a daemon")
 	b.expectBody("/?probe=option&name=probe_0", "during-outage")
 	b.expectBody("/?probe=option&name=probe_new", "during-outage")

@@ -9,8 +9,8 @@ use Coatcheck\WordPress\Installation;
 /**
  * Renders the settings page and the cache statistics in the admin bar.
  *
- * On multisite, a site administrator can flush their own site. Managing the drop-in and viewing
- * daemon statistics affect the whole network and require a network administrator.
+ * On multisite, flushing, managing the drop-in and viewing daemon statistics affect the whole
+ * network and require a network administrator.
  */
 final class SettingsPage
 {
@@ -77,8 +77,7 @@ final class SettingsPage
             return;
         }
         check_admin_referer("coatcheck-$action");
-        $isNetworkAction = in_array($action, ['enable', 'disable', 'flush-network'], true);
-        if (!($isNetworkAction ? self::canManageNetwork() : current_user_can('manage_options'))) {
+        if (!($action === 'test' ? current_user_can('manage_options') : self::canManageNetwork())) {
             wp_die('Sorry, you are not allowed to manage the object cache.', '', ['response' => 403]);
         }
         $this->outcome = $this->installation->run($action);
@@ -113,11 +112,11 @@ final class SettingsPage
     /** @return array<string, string> button labels, indexed by action */
     private function buttons(): array
     {
-        $buttons = ['flush' => 'Flush this site', 'test' => 'Test the connection'];
+        $buttons = ['test' => 'Test the connection'];
         if (self::canManageNetwork()) {
             $state = $this->installation->canModifyFiles() ? $this->installation->state() : 'foreign';
             $buttons += array_filter([
-                'flush-network' => is_multisite() ? 'Flush all sites' : '',
+                'flush' => in_array($this->installation->state(), ['enabled', 'outdated'], true) ? 'Flush the cache' : '',
                 'enable' => ['disabled' => 'Enable the object cache', 'outdated' => 'Update the drop-in'][$state] ?? '',
                 'disable' => in_array($state, ['enabled', 'outdated'], true) ? 'Disable the object cache' : '',
             ]);

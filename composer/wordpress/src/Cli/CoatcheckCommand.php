@@ -31,27 +31,15 @@ final class CoatcheckCommand
     }
 
     /**
-     * Flushes the object cache of the current site.
-     *
-     * ## OPTIONS
-     *
-     * [--network]
-     * : Flush every site in the network.
-     *
-     * ## EXAMPLES
-     *
-     *     wp coatcheck flush --url=shop.example.com
-     *
-     * @param list<string> $arguments
-     * @param array<string, mixed> $options
+     * Flushes the object cache, on all sites of a network.
      */
-    public function flush(array $arguments = [], array $options = []): void
+    public function flush(): void
     {
-        $this->run(isset($options['network']) ? 'flush-network' : 'flush');
+        $this->run('flush');
     }
 
     /**
-     * Flushes every site and installs the drop-in.
+     * Flushes the object cache and installs the drop-in with the installation's prefix.
      */
     public function enable(): void
     {
@@ -59,7 +47,7 @@ final class CoatcheckCommand
     }
 
     /**
-     * Removes the drop-in, reverting to the non-persistent core cache.
+     * Removes the drop-in, reverting to the non-persistent core cache. Works without the daemon.
      */
     public function disable(): void
     {

@@ -12,13 +12,12 @@ declare(strict_types=1);
 define('ABSPATH', getenv('COATCHECK_TEST_WORDPRESS') . '/');
 define('WP_CONTENT_DIR', $argv[1]);
 define('WPINC', 'wp-includes');
-define('DB_NAME', 'database');
 foreach (json_decode((string) getenv('TEST_CONSTANTS'), true) ?? [] as $name => $value) {
     define($name, $value);
 }
 require __DIR__ . '/../Support/functions.php';
-require __DIR__ . '/../Support/Database.php';
-$wpdb = new Coatcheck\WordPress\Tests\Support\Database(dirname(WP_CONTENT_DIR));
+
+set_exception_handler(static fn (Throwable $e) => print json_encode($e->getMessage()));
 
 if (is_file(WP_CONTENT_DIR . '/object-cache.php')) {
     require WP_CONTENT_DIR . '/object-cache.php';

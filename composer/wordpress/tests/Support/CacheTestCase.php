@@ -5,11 +5,11 @@ declare(strict_types=1);
 namespace Coatcheck\WordPress\Tests\Support;
 
 use Coatcheck\Client\Client;
+use Coatcheck\Client\KeyValueInterface;
 use Coatcheck\Client\Tests\Support\Daemon;
 use Coatcheck\WordPress\Connection;
-use Coatcheck\WordPress\Keyspaces;
-use Coatcheck\WordPress\MissedWrites;
 use Coatcheck\WordPress\ObjectCache;
+use Coatcheck\WordPress\Settings;
 use PHPUnit\Framework\TestCase;
 
 /**
@@ -19,9 +19,9 @@ abstract class CacheTestCase extends TestCase
 {
     protected string $prefix;
     protected string $stateDirectory;
-    protected Database $database;
     protected string $socket;
     protected float $timeoutSeconds = 5.0;
+    protected bool $isGraceful = false;
 
     /** The transport of the most recently created cache. */
     protected CountingTransport $transport;
@@ -31,8 +31,6 @@ abstract class CacheTestCase extends TestCase
         $this->prefix = 'test-' . bin2hex(random_bytes(6));
         $this->stateDirectory = getenv('COATCHECK_TEST_DIR') . "/$this->prefix";
         mkdir($this->stateDirectory);
-        $this->database = new Database($this->stateDirectory);
-        $GLOBALS['wpdb'] = $this->database;
         $this->socket = Daemon::sharedSocket();
         $GLOBALS['doing_it_wrong'] = [];
     }
@@ -44,19 +42,26 @@ abstract class CacheTestCase extends TestCase
      */
     protected function request(?int $site = null): ObjectCache
     {
-        $transport = new CountingTransport($this->client()->getTransport());
-        $this->transport = $transport;
-        $connection = new Connection(static fn () => $transport);
-        $keyspaces = new Keyspaces($connection, new MissedWrites(), $this->prefix);
-        $cache = new ObjectCache($keyspaces, $site);
+        $this->transport = new CountingTransport($this->client()->getTransport());
+        $cache = new ObjectCache(new Connection($this->settings(), $this->transport), $site);
         $cache->add_global_groups(['users', 'site-options', 'global-group']);
         $cache->add_non_persistent_groups('counts');
         return $cache;
     }
 
+    protected function settings(): Settings
+    {
+        return new Settings("$this->socket?timeout=$this->timeoutSeconds", $this->prefix, isGraceful: $this->isGraceful);
+    }
+
     protected function client(): Client
     {
         return Client::connect($this->socket, ['timeout' => $this->timeoutSeconds]);
+    }
+
+    protected function bucketOf(string $group): KeyValueInterface
+    {
+        return $this->client()->bucket((new Connection($this->settings()))->bucketOf($group));
     }
 
     /**

@@ -7,7 +7,7 @@ namespace Coatcheck\WordPress\Tests\Support;
 use Coatcheck\Client\Transport\TransportInterface;
 
 /**
- * Counts round trips and can inject invalid parameters into a call.
+ * Counts round trips and can inject invalid parameters or errors.
  */
 final class CountingTransport implements TransportInterface
 {
@@ -21,6 +21,9 @@ final class CountingTransport implements TransportInterface
      *     next call
      */
     public ?array $override = null;
+
+    /** @var list<\Coatcheck\Exception> thrown by the next round trips, after executing those of unknown outcome */
+    public array $errors = [];
 
     public function __construct(private readonly TransportInterface $transport)
     {
@@ -42,7 +45,9 @@ final class CountingTransport implements TransportInterface
                 $this->override = null;
             }
         }
-        return $this->transport->pipeline($calls);
+        $error = array_shift($this->errors);
+        $responses = $error === null || $error->isOutcomeUnknown() ? $this->transport->pipeline($calls) : [];
+        return $error === null ? $responses : throw $error;
     }
 
     public function socket(): string

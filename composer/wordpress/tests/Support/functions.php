@@ -37,12 +37,6 @@ function get_current_blog_id(): int
     return $GLOBALS['sites'][0] ?? 1;
 }
 
-/** @return list<int> */
-function get_sites(array $query): array
-{
-    return $query === ['fields' => 'ids', 'number' => 0] ? $GLOBALS['sites'] : [];
-}
-
 function wp_is_file_mod_allowed(string $context): bool
 {
     return $context === 'coatcheck_drop_in' && !isset($GLOBALS['disallow_file_mods']);

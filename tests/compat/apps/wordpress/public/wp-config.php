@@ -21,11 +21,14 @@ foreach (['AUTH', 'SECURE_AUTH', 'LOGGED_IN', 'NONCE'] as $name) {
 define('WP_HTTP_BLOCK_EXTERNAL', true);
 define('DISABLE_WP_CRON', true);
 define('AUTOMATIC_UPDATER_DISABLED', true);
-define('COATCHECK_DSN', (string) getenv('COATCHECK_SOCKET'));
-if (is_file(__DIR__ . '/redis')) { // the redis-cache baseline of tests/bench/wordpress.sh
-    define('WP_REDIS_SCHEME', 'unix');
-    define('WP_REDIS_PATH', file_get_contents(__DIR__ . '/redis'));
-}
+
+// Tests override settings with files. The WP_REDIS constants are for comparisons with redis-cache.
+$socket = is_file(__DIR__ . '/socket') ? file_get_contents(__DIR__ . '/socket') : (string) getenv('COATCHECK_SOCKET');
+define('COATCHECK_DSN', $socket);
+define('COATCHECK_GRACEFUL', is_file(__DIR__ . '/graceful'));
+define('WP_REDIS_SCHEME', 'unix');
+define('WP_REDIS_PATH', $socket);
+define('WP_REDIS_GRACEFUL', is_file(__DIR__ . '/graceful'));
 
 $host = $_SERVER['HTTP_HOST'] ?? (string) getenv('WORDPRESS_HOST');
 $_SERVER['HTTP_HOST'] = $host;

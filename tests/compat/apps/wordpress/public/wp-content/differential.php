@@ -12,7 +12,7 @@ declare(strict_types=1);
 
 // phpcs:disable PSR1.Classes.ClassDeclaration, PSR1.Files.SideEffects
 
-use Coatcheck\WordPress\Keyspaces;
+use Coatcheck\WordPress\Connection;
 use Coatcheck\WordPress\ObjectCache;
 use Coatcheck\WordPress\Settings;
 
@@ -40,7 +40,7 @@ function run_request(Closure $handle, string $socket = COATCHECK_DSN): mixed
 {
     $outer = $GLOBALS['wp_object_cache'];
     $cache = wp_using_ext_object_cache()
-        ? new ObjectCache(Keyspaces::fromSettings(new Settings($socket, Settings::fromEnvironment()->prefix)), 1)
+        ? new ObjectCache(new Connection(new Settings($socket, Settings::fromEnvironment()->prefix)), 1)
         : new WP_Object_Cache();
     $cache->add_global_groups(array_keys($outer->global_groups));
     $GLOBALS['wp_object_cache'] = $cache;

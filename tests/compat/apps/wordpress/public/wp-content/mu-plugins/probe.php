@@ -29,18 +29,20 @@ add_action('init', static function (): void {
         'cart' => (string) count(start_merged_session()),
         'set-password' => set_password($_GET['value']),
         'check-password' => is_wp_error(wp_authenticate('admin', $_GET['value'])) ? 'rejected' : 'accepted',
-        'locked-marker' => read_while_marker_is_locked(),
-        'columns' => list_columns_after_cache_call(),
+        'flush-groups' => flush_groups($name, (int) $_GET['count']),
+        'activate' => update_option('active_plugins', [$name]) ? 'activated' : 'unchanged',
+        'version' => $GLOBALS['wp_version'],
         'differential' => require WP_CONTENT_DIR . '/differential.php',
         'info' => wp_using_ext_object_cache() ? get_class($GLOBALS['wp_object_cache']) : 'none',
     };
     exit;
 });
 
-// Records the request's round trips. This runs after WordPress has closed the cache. The
-// redis-cache plugin exposes its count as $cache_calls.
+// Records the request's queries and round trips. This runs after WordPress has closed the cache.
+// The redis-cache plugin exposes its count as $cache_calls.
 register_shutdown_function(static function (): void {
-    if (wp_using_ext_object_cache()) {
+    if (wp_using_ext_object_cache() && PHP_SAPI !== 'cli') {
+        file_put_contents(WP_CONTENT_DIR . '/queries', get_num_queries());
         $cache = $GLOBALS['wp_object_cache'];
         file_put_contents(WP_CONTENT_DIR . '/round-trips', $cache->cache_calls ?? $cache->info()['round_trips']);
     }
@@ -134,28 +136,8 @@ function stale_options(): array
     return array_keys(array_diff_assoc($cached, $stored) + array_diff_assoc($stored, $cached));
 }
 
-/** Acts as a host without a daemon that misses a write in a transaction, and as a healthy host. */
-function read_while_marker_is_locked(): string
+function flush_groups(string $prefix, int $count): string
 {
-    global $wpdb;
-    $record = "INSERT INTO $wpdb->options (option_name, option_value) VALUES ('coatcheck_missed_writes:all', 'pending')"
-        . ' ON DUPLICATE KEY UPDATE option_value = VALUES(option_value)';
-    $otherHost = new wpdb(DB_USER, DB_PASSWORD, DB_NAME, DB_HOST);
-    foreach ([$record, 'START TRANSACTION', $record] as $query) {
-        $otherHost->query($query);
-    }
-    $wpdb->query('SET innodb_lock_wait_timeout = 3600');
-    wp_cache_flush_runtime();
-    wp_cache_get('key', 'probe');
-    $otherHost->query('COMMIT');
-    return $GLOBALS['wp_object_cache']->info()['error'] === null ? 'persistent' : 'non-persistent';
-}
-
-function list_columns_after_cache_call(): string
-{
-    global $wpdb;
-    wp_cache_flush_runtime();
-    $wpdb->get_results("SELECT ID FROM $wpdb->users");
-    wp_cache_get('key', 'probe');
-    return implode(' ', $wpdb->get_col_info());
+    $results = array_map(static fn (int $number) => wp_cache_flush_group("$prefix$number"), range(1, $count));
+    return in_array(false, $results, true) ? 'not flushed' : 'flushed';
 }

@@ -1,0 +1,252 @@
+package apps
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+
+	"github.com/coatcheck/coatcheck/tests/internal/harness"
+)
+
+// redisCacheOutcomes is what observeOperations returns for redis-cache 2.6.3 and WP-CLI 3.0. No
+// distribution packages them. If REDIS_CACHE_PLUGIN is the directory of the plugin and WP_CLI the
+// path of wp-cli.phar, the tests use those and verify this record.
+var redisCacheOutcomes = map[string]string{
+	"enabling on a second host or release": "false",
+	"a value from the other host":          "'shared'",
+	"the old password on the other host":   "rejected",
+	"wp cache get":                         "shared",
+
+	"a page without the server":       "500",
+	"a wp command without the server": "failed",
+	"a graceful page":                 "200",
+	"the other host during an outage": "'shared'",
+	"the same host after an outage":   "'shared'",
+	"a value after re-enabling":       "false",
+
+	"a value after 600 flushes of other groups": "'kept'",
+	"a subsite after wp cache flush":            "false",
+	"a subsite after wp cache flush-group":      "false",
+	"the main site after a subsite's flush":     "false",
+}
+
+// redisCacheQueries are the SQL queries per page with redis-cache, on WordPress 6.1.
+var redisCacheQueries = map[string]int{
+	"cold /": 26, "warm /": 0, "cold /?p=1": 30, "warm /?p=1": 0, "an option update": 2, "/ after an option update": 0,
+}
+
+// checkAgainstRedisCache operates a site on two hosts that share one daemon, or have an agent each.
+func (s wordpressFixture) checkAgainstRedisCache(t *testing.T) {
+	cfg := siteConfig{extension: true, workers: 1}
+	if os.Getenv("COATCHECK_TEST_AGENT") != "" {
+		cfg.cluster = harness.StartCluster(t, "")
+	}
+	a, b := s.startTwoHosts(t, "operations", cfg)
+	if cfg.cluster == nil {
+		b.setOverride("socket", a.Socket())
+	}
+	outcomes, queries := observeOperations(a, b, "coatcheck", "coatcheck/coatcheck.php")
+	expectOutcomes(t, "coatcheck", outcomes)
+	t.Log("queries with coatcheck:", queries)
+	if got := a.mustRunWP("cache", "type"); got != "coatcheck" {
+		t.Errorf("wp cache type = %q, want coatcheck", got)
+	}
+	a.checkDisableWithoutDaemon()
+
+	limits := redisCacheQueries
+	if plugin := os.Getenv("REDIS_CACHE_PLUGIN"); plugin != "" {
+		a, b := s.startTwoHosts(t, "control", siteConfig{workers: 1})
+		socket := harness.StartRedis(t, "--unixsocketperm", "666")
+		for _, w := range []*wordpress{a, b} {
+			w.setOverride("socket", socket)
+			cp(t, "-rL", plugin, filepath.Join(w.content, "plugins/redis-cache"))
+		}
+		outcomes, limits = observeOperations(a, b, "redis", "redis-cache/redis-cache.php")
+		expectOutcomes(t, "redis-cache", outcomes)
+		t.Log("queries with redis-cache:", limits)
+	} else if version := a.getPage("/?probe=version"); !strings.HasPrefix(version, "6.1") {
+		t.Logf("the queries of redis-cache are not recorded for WordPress %s", version)
+		return
+	}
+	for page, limit := range limits {
+		if queries[page] > limit {
+			t.Errorf("%s makes %d queries, and %d with redis-cache", page, queries[page], limit)
+		}
+	}
+}
+
+func expectOutcomes(t *testing.T, cache string, got map[string]string) {
+	t.Helper()
+	for _, name := range slices.Sorted(maps.Keys(redisCacheOutcomes)) {
+		if want := redisCacheOutcomes[name]; got[name] != want {
+			t.Errorf("%s: %s: got %q, want %q", cache, name, got[name], want)
+		}
+	}
+}
+
+// startTwoHosts starts hosts that have their own directories, and spell DB_HOST differently.
+func (s wordpressFixture) startTwoHosts(t *testing.T, name string, cfg siteConfig) (a, b *wordpress) {
+	a = s.startSiteWith(t, name, cfg)
+	s.socket = filepath.Dir(s.socket) + "/./" + filepath.Base(s.socket)
+	return a, s.startHost(t, name, cfg)
+}
+
+// observeOperations returns the outcomes of a plugin whose WP-CLI command has the given name, and
+// the queries per page.
+func observeOperations(a, b *wordpress, command, plugin string) (outcomes map[string]string, queries map[string]int) {
+	const get, set = "/?probe=get&name=key", "/?probe=set&name=key&value="
+	outcomes = make(map[string]string)
+	a.getPage("/?probe=activate&name=" + plugin)
+	a.mustRunWP(command, "enable")
+	a.getPage(set + "old")
+	b.mustRunWP(command, "enable")
+	outcomes["enabling on a second host or release"] = a.getPage(get)
+	queries = a.countQueries()
+
+	a.getPage(set + "shared")
+	outcomes["a value from the other host"] = b.getPage(get)
+	outcomes["wp cache get"] = b.mustRunWP("cache", "get", "key", "probe")
+	a.getPage("/?probe=set-password&value=old")
+	b.newBrowser().expectBody("/?probe=check-password&value=old", "accepted")
+	a.getPage("/?probe=set-password&value=new")
+	outcomes["the old password on the other host"] = b.getPage("/?probe=check-password&value=old")
+
+	restore := a.setOverride("socket", a.Path("missing"))
+	outcomes["a page without the server"] = a.getStatus("/")
+	if _, err := a.runWP("cache", "get", "key", "probe"); err != nil {
+		outcomes["a wp command without the server"] = "failed"
+	}
+	endGraceful := a.setOverride("graceful", "")
+	outcomes["a graceful page"] = a.getStatus("/")
+	outcomes["the other host during an outage"] = b.getPage(get)
+	endGraceful()
+	restore()
+	outcomes["the same host after an outage"] = a.getPage(get)
+
+	a.mustRunWP(command, "disable")
+	b.getPage(set + "stale")
+	a.mustRunWP(command, "enable")
+	outcomes["a value after re-enabling"] = a.getPage(get)
+
+	a.getPage(set + "kept")
+	a.getPage("/?probe=flush-groups&name=other&count=600")
+	outcomes["a value after 600 flushes of other groups"] = a.getPage(get)
+
+	a.runPHP(filepath.Join(a.app, "make-network.php"))
+	a.mustRunWP("cache", "flush")
+	a.newBrowser().expectBody("/?probe=second-site", "2")
+	for _, flush := range [][]string{{"cache", "flush"}, {"cache", "flush-group", "probe"}} {
+		a.getPage("/two" + set + "stale")
+		a.newBrowser().expectBody("/two"+get, "'stale'")
+		a.mustRunWP(flush...)
+		outcomes["a subsite after wp cache "+flush[1]] = a.getPage("/two" + get)
+	}
+	a.getPage(set + "stale")
+	a.getPage("/two/?probe=flush")
+	outcomes["the main site after a subsite's flush"] = a.getPage(get)
+	return outcomes, queries
+}
+
+// countQueries returns the SQL queries of pages after a flush, at their third visit, and around the
+// update of an autoloaded option.
+func (w *wordpress) countQueries() map[string]int {
+	count := func(path string) int {
+		w.getPage(path)
+		content, err := os.ReadFile(filepath.Join(w.content, "queries"))
+		harness.Must(w.t, err)
+		queries, err := strconv.Atoi(string(content))
+		harness.Must(w.t, err)
+		return queries
+	}
+	queries := make(map[string]int)
+	for _, path := range []string{"/?p=1", "/"} {
+		w.expectPageContains(path, "Hello world!") // the first visit ever also writes to the database
+		w.getPage("/?probe=flush")
+		queries["cold "+path] = count(path)
+		w.getPage(path)
+		queries["warm "+path] = count(path)
+	}
+	queries["an option update"] = count("/?probe=update&name=blogname&value=Renamed")
+	queries["/ after an option update"] = count("/")
+	return queries
+}
+
+func (w *wordpress) checkDisableWithoutDaemon() {
+	w.t.Helper()
+	defer w.setOverride("socket", w.Path("missing"))()
+	if output, err := w.runWP("cache", "flush"); err == nil || !strings.Contains(output, w.Path("missing")) {
+		w.t.Errorf("wp cache flush without the daemon = %q, %v; want an error that names the socket", output, err)
+	}
+	w.mustRunWP("coatcheck", "disable")
+	w.expectPageContains("/", "Hello world!")
+}
+
+// checkPermissionErrorFails verifies that graceful mode does not hide a permission error.
+func (w *wordpress) checkPermissionErrorFails() {
+	w.t.Helper()
+	defer w.setOverride("graceful", "")()
+	info, err := os.Stat(w.Socket())
+	harness.Must(w.t, err)
+	harness.Must(w.t, os.Chmod(w.Socket(), 0))
+	w.startPool(harness.NewDir(w.t)) // the old workers are already connected
+	w.directBrowsersToPool()
+	w.expectErrorPage("permission denied")
+	harness.Must(w.t, os.Chmod(w.Socket(), info.Mode()))
+}
+
+// expectErrorPage verifies that the front page fails, and that only the log has the cause.
+func (w *wordpress) expectErrorPage(cause string) {
+	w.t.Helper()
+	body, err := w.newBrowser().get("/")
+	isErrorPage := err != nil && strings.Contains(body, "<h1>Error establishing a connection to the object cache")
+	if !isErrorPage || strings.Contains(body, w.Socket()) {
+		w.t.Errorf("got %v, want an error page without details:\n%s", err, body)
+	}
+	harness.Eventually(w.t, harness.Timeout, "the log says: "+cause, func() (bool, string) {
+		return strings.Contains(w.pool.Log(), cause), w.pool.Tail()
+	})
+}
+
+// setOverride writes a file that wp-config.php reads, and returns a function that removes it.
+func (w *wordpress) setOverride(name, value string) (remove func()) {
+	w.t.Helper()
+	path := filepath.Join(w.app, "public", name)
+	previous, err := os.ReadFile(path)
+	harness.Must(w.t, os.WriteFile(path, []byte(value), 0o644))
+	if err == nil {
+		return func() { harness.Must(w.t, os.WriteFile(path, previous, 0o644)) }
+	}
+	return func() { harness.Must(w.t, os.Remove(path)) }
+}
+
+func (w *wordpress) getStatus(path string) string {
+	w.t.Helper()
+	response, err := w.newBrowser().client.Get(w.pool.Web.URL + path)
+	harness.Must(w.t, err)
+	harness.Must(w.t, response.Body.Close())
+	return fmt.Sprint(response.StatusCode)
+}
+
+// runWP runs WP-CLI, or its stand-in, and returns the output.
+func (w *wordpress) runWP(args ...string) (string, error) {
+	cmd := w.newPHPCommand(append([]string{cmp.Or(os.Getenv("WP_CLI"), filepath.Join(w.app, "wp.php"))}, args...)...)
+	cmd.Dir = filepath.Dir(w.content)
+	cmd.Env = append(cmd.Env, "WP_CLI_ALLOW_ROOT=1")
+	output, err := cmd.CombinedOutput()
+	return strings.TrimSpace(string(output)), err
+}
+
+func (w *wordpress) mustRunWP(args ...string) string {
+	w.t.Helper()
+	output, err := w.runWP(args...)
+	if err != nil {
+		w.t.Fatalf("wp %s: %v\n%s", strings.Join(args, " "), err, output)
+	}
+	return output
+}

@@ -77,6 +77,7 @@ func (c *Client) removeHeld(matches func(*heldLock) bool) map[holdID]*heldLock {
 		if matches(h) {
 			removed[name] = h
 			delete(c.held, name)
+			c.locker.bindings.remove(name, c)
 		}
 	}
 	return removed

@@ -79,10 +79,16 @@ func (c *Client) Do(ctx context.Context, cmd command.Command) (command.Result, e
 	r, err := c.locker.executeAndNotify(ctx, cmd)
 	if wasExecuted(err) {
 		if token := relinquishedToken(cmd, r); len(token) > 0 {
-			c.untrackLock(holdIDOf(cmd, token))
+			id := holdIDOf(cmd, token)
+			for _, holder := range c.locker.bindings.list(id) {
+				holder.untrackLock(id)
+			}
 		}
 	} else if release, ok := cmd.(*command.LockRelease); ok {
-		c.stopRenewing(holdIDOf(cmd, release.Token))
+		id := holdIDOf(cmd, release.Token)
+		for _, holder := range c.locker.bindings.list(id) {
+			holder.stopRenewing(id)
+		}
 	}
 	return r, err
 }
@@ -257,6 +263,9 @@ func (c *Client) trackLock(ctx context.Context, h *heldLock) bool {
 		return true
 	}
 	c.held[h.holdID] = h
+	if old == nil {
+		c.locker.bindings.add(h.holdID, c)
+	}
 	h.renewAt = now.Add(h.lease / 3)
 	if h.granted && c.locker.maxHold(h.session) > 0 && (c.timerDeadline.IsZero() || h.renewAt.Before(c.timerDeadline)) {
 		c.armTimer(h.renewAt)
@@ -326,6 +335,9 @@ func (c *Client) untrackLock(id holdID) {
 	c.mu.Lock()
 	h := c.held[id]
 	delete(c.held, id)
+	if h != nil {
+		c.locker.bindings.remove(id, c)
+	}
 	c.mu.Unlock()
 	if h != nil {
 		c.locker.recordHoldEnd(h)
@@ -444,6 +456,9 @@ func (c *Client) replaceHeld(replacement map[holdID]*heldLock) map[holdID]*heldL
 	defer c.mu.Unlock()
 	previous := c.held
 	c.held = replacement
+	for id := range previous {
+		c.locker.bindings.remove(id, c)
+	}
 	return previous
 }
 

@@ -44,6 +44,7 @@ type Locker struct {
 	limitedLog *slog.Logger // rate-limited, for events that clients can trigger at will
 
 	background backgroundTasks
+	bindings   bindings
 
 	held     atomic.Int64 // number of bound locks of all clients
 	waiting  atomic.Int64 // number of waiters in all queues

@@ -45,7 +45,7 @@ func (h *lockHolder) active(now int64) bool {
 
 // boundLockOverhead is the memory that the daemon uses to renew a connection-bound lock, excluding
 // the lock name.
-const boundLockOverhead = 310
+const boundLockOverhead = 370
 
 const clientInfoSize = int64(unsafe.Sizeof(command.ClientInfo{}))
 

@@ -13,9 +13,11 @@
 #if PHP_VERSION_ID < 80200
 #include "ext/standard/php_random.h"
 #define COAT_TIMED_OUT() (EG(timed_out))
+#define COAT_INTERRUPT_PENDING() (EG(vm_interrupt))
 #else
 #include "ext/random/php_random.h"
 #define COAT_TIMED_OUT() zend_atomic_bool_load_ex(&EG(timed_out))
+#define COAT_INTERRUPT_PENDING() zend_atomic_bool_load_ex(&EG(vm_interrupt))
 #endif
 
 #ifndef ZEND_INI_GET_ADDR

@@ -5,6 +5,32 @@
 #include "src/cache/near_cache.h"
 #include "src/session/session.h"
 
+/* Reports whether the caller is a Swoole coroutine. */
+static bool coat_is_in_coroutine(void)
+{
+	zend_class_entry *coroutine = zend_hash_str_find_ptr(EG(class_table), ZEND_STRL("swoole\\coroutine"));
+	zend_function *get_id = coroutine ? zend_hash_str_find_ptr(&coroutine->function_table, ZEND_STRL("getcid")) : NULL;
+	zval id;
+
+	if (!get_id) {
+		return false;
+	}
+	zend_call_known_function(get_id, NULL, coroutine, &id, 0, NULL, NULL);
+	return Z_TYPE(id) == IS_LONG && Z_LVAL(id) > 0;
+}
+
+/* Executes raw requests. Returns false and sets batch->err on failure. */
+static bool coat_execute_calls(coat_batch *batch)
+{
+	if (batch->is_interruptible && coat_is_in_coroutine()) {
+		coat_error_set(batch->err, COAT_ERROR_UNAVAILABLE,
+			"%s: waiting would block every coroutine of this process; use Coatcheck\\Client\\Client", batch->method);
+		strlcpy(batch->err->reason, "would_block", sizeof(batch->err->reason));
+		return false;
+	}
+	return coat_batch_execute(batch);
+}
+
 /* Appends a raw request, accounting for its wait time and any bound lock it may acquire. Throws
  * and returns false if the parameters cannot be encoded. */
 static bool coat_add_call(coat_batch *batch, zend_string *method, HashTable *params, uint32_t arg_num)
@@ -20,7 +46,8 @@ static bool coat_add_call(coat_batch *batch, zend_string *method, HashTable *par
 	if (wait && Z_TYPE_P(wait) == IS_LONG) {
 		batch->wait_ms = MAX(batch->wait_ms, MIN(Z_LVAL_P(wait), COAT_MAX_WAIT_MS));
 	}
-	batch->locks |= coat_classify_lock_request(method, params, batch->slots != NULL);
+	batch->is_interruptible = batch->wait_ms > 0;
+	batch->locks |= coat_classify_lock_request(method, params);
 	return coat_put_array(out, params, arg_num);
 }
 
@@ -65,17 +92,15 @@ PHP_FUNCTION(coatcheck_call)
 		batch.wait_ms = batch.wait_ms > 0 ? MAX(1, timeout_ms - batch.timeout_ms) : 0;
 		batch.timeout_ms = MAX(1, timeout_ms - batch.wait_ms);
 	}
-	coat_batch_execute(&batch);
-	if (batch.locks == COAT_TRACKED_LOCKS) {
-		coat_track_acquisition(conn, params, &err);
-	} else if (params && zend_string_equals_literal(method, "lock.release")) {
-		coat_track_release(conn, params, &err);
-	}
-	if (err.kind != COAT_ERROR_NONE) {
+	if (!coat_execute_calls(&batch)) {
+		coat_track_request(conn, method, params, NULL, &err);
+		coat_release_liveness_if_unused(conn);
 		coat_throw(&batch);
 		RETURN_THROWS();
 	}
 	coat_to_zval(&batch.result, return_value);
+	coat_track_request(conn, method, params, return_value, &err);
+	coat_release_liveness_if_unused(conn);
 	if (is_cacheable && default_timeout) { /* an explicit timeout leaves no time for it */
 		coat_near_cache_attach(conn);
 	}
@@ -113,6 +138,30 @@ static bool coat_pipeline_add(coat_batch *batch, coat_pipeline_slot *slot, zval 
 	slot->response = call;
 	slot->method = ZSTR_VAL(method);
 	return coat_add_call(batch, method, params, 1);
+}
+
+/* A slot holds no coat_error, so the outcome of a request that failed on its own counts as unknown. */
+static void coat_pipeline_track(const coat_batch *batch, HashTable *calls)
+{
+	static const coat_error unknown = {.kind = COAT_ERROR_UNREACHABLE};
+	const coat_pipeline_slot *slot = batch->slots;
+	zval *call;
+
+	ZEND_HASH_FOREACH_VAL(calls, call) {
+		bool has_result = slot->has_response && Z_TYPE_P(slot->response) != IS_OBJECT;
+		bool is_busy =
+			slot->has_response && !has_result && Z_OBJCE_P(slot->response) == coat_exception_ces[COAT_ERROR_BUSY];
+		zend_string *method;
+		HashTable *params;
+
+		if (!is_busy && coat_pipeline_parse(call, &method, &params)) {
+			coat_track_request(batch->conn, method, params, has_result ? slot->response : NULL,
+				slot->has_response ? &unknown : batch->err);
+		}
+		slot++;
+	}
+	ZEND_HASH_FOREACH_END();
+	coat_release_liveness_if_unused(batch->conn);
 }
 
 typedef enum {
@@ -194,8 +243,13 @@ PHP_FUNCTION(coatcheck_pipeline)
 		}
 	}
 	ZEND_HASH_FOREACH_END();
-	if (!EG(exception) && !coat_batch_execute(&batch)) {
-		coat_throw(&batch);
+	if (!EG(exception)) {
+		bool succeeded = coat_execute_calls(&batch);
+
+		coat_pipeline_track(&batch, calls);
+		if (!succeeded) {
+			coat_throw(&batch);
+		}
 	}
 	efree(batch.slots);
 	if (lookup == COAT_PIPELINE_MISS && !EG(exception)) {
@@ -205,7 +259,18 @@ PHP_FUNCTION(coatcheck_pipeline)
 
 PHP_FUNCTION(coatcheck_end_request)
 {
+	const coat_session *session = COAT_G(session);
+
 	ZEND_PARSE_PARAMETERS_NONE();
+	for (coat_connection *conn = COAT_G(connections); conn; conn = conn->next) {
+		if (conn->is_suspended) {
+			return; /* a signal handler has interrupted a request, which still relies on its locks */
+		}
+	}
+	if (session && session->token_active && session->pid == coat_pid) {
+		coat_give_up_session_lock(coat_connection_get(session->settings.socket), session->id, session->settings.prefix,
+			session->settings.prefix_length, session->token);
+	}
 	for (coat_connection *conn = COAT_G(connections); conn; conn = conn->next) {
 		coat_end_worker_request(conn);
 	}

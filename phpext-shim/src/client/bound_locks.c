@@ -19,18 +19,11 @@ static const zend_string *coat_get_string_param(const HashTable *params, const c
 	return Z_TYPE_P(value) == IS_STRING ? Z_STR_P(value) : ZSTR_EMPTY_ALLOC();
 }
 
-unsigned coat_classify_lock_request(const zend_string *method, const HashTable *params, bool is_pipelined)
+unsigned coat_classify_lock_request(const zend_string *method, const HashTable *params)
 {
 	bool is_session = zend_string_equals_literal(method, "session.open");
 
-	if (!is_session && !coat_is_param_set(params, "bound")) {
-		return 0;
-	}
-	/* A lock with a lease may be left to expire, so its entry might never be removed. */
-	if (!is_session && !is_pipelined && !coat_is_param_set(params, "lease_ms")) {
-		return COAT_TRACKED_LOCKS;
-	}
-	return coat_is_param_set(params, "worker") ? COAT_WORKER_BOUND_LOCKS : COAT_BOUND_LOCKS;
+	return coat_is_param_set(params, is_session ? "token" : "bound") ? COAT_TRACKED_LOCKS : 0;
 }
 
 /* The frame that releases a lock also serves as its key in conn->tracked_locks. */
@@ -38,26 +31,53 @@ static const coat_buffer *coat_encode_release(coat_connection *conn, const HashT
 {
 	coat_buffer *out = coat_connection_scratch(conn);
 
-	coat_notification_begin(out, ZEND_STRL("lock.release"));
-	coat_put_zstr(out, "name", coat_get_string_param(params, "name"));
-	coat_put_zstr(out, "bucket", coat_get_string_param(params, "bucket"));
+	if (zend_hash_str_exists(params, ZEND_STRL("name"))) {
+		coat_notification_begin(out, ZEND_STRL("lock.release"));
+		coat_put_zstr(out, "name", coat_get_string_param(params, "name"));
+		coat_put_zstr(out, "bucket", coat_get_string_param(params, "bucket"));
+	} else {
+		coat_notification_begin(out, ZEND_STRL("session.release"));
+		coat_put_zstr(out, "id", coat_get_string_param(params, "id"));
+		coat_put_zstr(out, "prefix", coat_get_string_param(params, "prefix"));
+	}
 	coat_put_zstr(out, "token", coat_get_string_param(params, "token"));
 	coat_request_end(out);
 	return out;
 }
 
-static void coat_release_liveness_if_unused(coat_connection *conn)
+/* Reports whether a result is a map in which `name` is false. */
+static bool coat_is_denied(const zval *result, const char *name)
+{
+	zval *value =
+		result && Z_TYPE_P(result) == IS_ARRAY ? zend_hash_str_find(Z_ARRVAL_P(result), name, strlen(name)) : NULL;
+
+	return value && Z_TYPE_P(value) == IS_FALSE;
+}
+
+/* Reports whether the caller no longer needs the token's lock, even if the request failed. */
+static bool coat_gives_up_lock(const zend_string *method, const HashTable *params, const zval *result)
+{
+	if (zend_string_equals_literal(method, "session.commit")) {
+		return coat_is_param_set(params, "release") && !coat_is_denied(result, "released");
+	}
+	return zend_string_equals_literal(method, "lock.release") ||
+	       zend_string_equals_literal(method, "session.release") ||
+	       zend_string_equals_literal(method, "session.destroy");
+}
+
+void coat_release_liveness_if_unused(coat_connection *conn)
 {
 	if (zend_hash_num_elements(&conn->tracked_locks) == 0) {
 		coat_liveness_release(&conn->liveness, COAT_TRACKED_LOCKS);
 	}
 }
 
-void coat_track_acquisition(coat_connection *conn, const HashTable *params, const coat_error *err)
+static void coat_track_acquisition(
+	coat_connection *conn, const HashTable *params, const zval *result, const coat_error *err)
 {
 	const coat_buffer *release = coat_encode_release(conn, params);
-	bool may_be_held = err->kind == COAT_ERROR_NONE || err->kind == COAT_ERROR_UNREACHABLE;
-	bool is_lost = err->kind == COAT_ERROR_REFUSED && strcmp(err->reason, "not_holder") == 0;
+	bool may_be_held = result ? !coat_is_denied(result, "locked") : err->kind == COAT_ERROR_UNREACHABLE;
+	bool is_lost = !result && err->kind == COAT_ERROR_REFUSED && strcmp(err->reason, "not_holder") == 0;
 	zval is_worker_scoped;
 
 	if (may_be_held) {
@@ -66,18 +86,42 @@ void coat_track_acquisition(coat_connection *conn, const HashTable *params, cons
 	} else if (is_lost) {
 		zend_hash_str_del(&conn->tracked_locks, release->data, release->length);
 	}
-	coat_release_liveness_if_unused(conn);
 }
 
-void coat_track_release(coat_connection *conn, const HashTable *params, const coat_error *err)
+static void coat_track_release(coat_connection *conn, const HashTable *params, bool is_released)
 {
 	const coat_buffer *release = coat_encode_release(conn, params);
 	bool was_tracked = zend_hash_str_del(&conn->tracked_locks, release->data, release->length) == SUCCESS;
 
-	if (was_tracked && err->kind != COAT_ERROR_NONE) {
+	if (was_tracked && !is_released) {
 		coat_buffer_append(&conn->pending_releases, release->data, release->length);
 	}
-	coat_release_liveness_if_unused(conn);
+}
+
+void coat_track_request(coat_connection *conn, const zend_string *method, const HashTable *params, const zval *result,
+	const coat_error *err)
+{
+	if (!params) {
+		return;
+	}
+	if (coat_classify_lock_request(method, params)) {
+		coat_track_acquisition(conn, params, result, err);
+	} else if (coat_gives_up_lock(method, params, result)) {
+		coat_track_release(conn, params, result != NULL);
+	}
+}
+
+void coat_give_up_session_lock(
+	coat_connection *conn, const char *id, const char *prefix, size_t prefix_length, const char *token)
+{
+	coat_buffer *out = coat_connection_scratch(conn);
+
+	coat_notification_begin(out, ZEND_STRL("session.release"));
+	coat_put_string(out, "id", id, strlen(id));
+	coat_put_string(out, "prefix", prefix, prefix_length);
+	coat_put_string(out, "token", token, strlen(token));
+	coat_request_end(out);
+	coat_buffer_append(&conn->pending_releases, out->data, out->length);
 }
 
 void coat_give_up_request_locks(coat_connection *conn)

@@ -2,6 +2,7 @@
 #include "src/client/bound_locks.h"
 #include "src/client/method_table.h"
 #include "php_coatcheck.h"
+#include "php_coatcheck_compat.h"
 #include "src/platform.h"
 #include "SAPI.h"
 #include "zend_exceptions.h"
@@ -148,8 +149,8 @@ static coat_io coat_set_io_error(coat_batch *batch, coat_io io)
 			"%s: no response within " ZEND_LONG_FMT " ms; the daemon is hung or overloaded%s%s", batch->method,
 			batch->timeout_ms + (coat_now_ms() < batch->deadline_ms ? 0 : batch->wait_ms), alternative, outcome);
 	} else if (io == COAT_IO_INTERRUPTED) {
-		coat_error_set(
-			batch->err, COAT_ERROR_TIMEOUT, "%s: wait interrupted by max_execution_time%s", batch->method, outcome);
+		coat_error_set(batch->err, COAT_ERROR_TIMEOUT, "%s: wait interrupted by %s%s", batch->method,
+			EG(exception) ? "a signal handler" : "max_execution_time", outcome);
 	} else {
 		coat_error_set(batch->err, COAT_ERROR_CONNECTION,
 			"%s: the daemon closed the connection before responding; it may have been stopped or killed%s",
@@ -312,6 +313,22 @@ static bool coat_handle_frames(coat_batch *batch)
 	return true;
 }
 
+/* Runs the handlers of asynchronous signals. Returns false if one of them throws or exits. */
+static bool coat_dispatch_signals(coat_connection *conn)
+{
+	int64_t started_ms;
+
+	if (!COAT_INTERRUPT_PENDING() || !zend_interrupt_function || EG(exception)) {
+		return true;
+	}
+	started_ms = coat_now_ms();
+	conn->is_suspended = true;
+	zend_interrupt_function(EG(current_execute_data));
+	conn->is_suspended = false;
+	conn->last_contact_ms += coat_now_ms() - started_ms; /* a slow handler is not a hung daemon */
+	return !EG(exception);
+}
+
 /* Performs one I/O step, pinging the daemon when a blocking request has been idle. */
 static coat_io coat_poll_batch(coat_batch *batch)
 {
@@ -372,8 +389,12 @@ static coat_io coat_run_round_trip(coat_batch *batch, bool send_hello)
 	conn->unsent = conn->out.data + COAT_HELLO_HEADROOM - hello_length;
 	conn->unsent_length = conn->out.length - COAT_HELLO_HEADROOM + hello_length;
 	while (coat_has_pending_responses(batch)) {
-		coat_io io = coat_poll_batch(batch);
+		coat_io io;
 
+		if (batch->is_interruptible && !coat_dispatch_signals(conn)) {
+			return coat_set_io_error(batch, COAT_IO_INTERRUPTED);
+		}
+		io = coat_poll_batch(batch);
 		if (io != COAT_IO_OK) {
 			return coat_set_io_error(batch, io);
 		}
@@ -589,13 +610,13 @@ void coat_throw(const coat_batch *batch)
 {
 	zval exception;
 
+	if (EG(exception)) {
+		return;
+	}
 	coat_exception_create(&exception, batch->err, batch->conn->socket);
-	if (zend_interrupt_function && !EG(exception)) {
-		zend_interrupt_function(EG(current_execute_data));
-		if (EG(exception)) { /* the signal handler threw or exited */
-			zval_ptr_dtor(&exception);
-			return;
-		}
+	if (!coat_dispatch_signals(batch->conn)) {
+		zval_ptr_dtor(&exception);
+		return;
 	}
 	zend_throw_exception_object(&exception);
 }
@@ -636,6 +657,7 @@ static void coat_end_liveness(coat_connection *conn, unsigned locks)
 
 void coat_end_request(coat_connection *conn)
 {
+	conn->is_suspended = false; /* after a fatal error in a signal handler */
 	if (conn->batch_state == COAT_BATCH_IN_FLIGHT) {
 		coat_connection_close(conn);
 	} else if (conn->locks && conn->batch_state == COAT_BATCH_CANCELED) {
@@ -660,6 +682,13 @@ void coat_end_worker_request(coat_connection *conn)
 	coat_error err;
 
 	coat_give_up_request_locks(conn);
+	/* Worker-scoped locks keep the liveness byte locked, so a restarted daemon must receive the
+	 * releases. They precede any request; this one is retried while the daemon is starting. */
+	if (conn->pending_releases.length > 0 && (conn->liveness.locks & COAT_TRACKED_LOCKS)) {
+		coat_batch_begin(&batch, conn, &COAT_G(settings), &err);
+		coat_put_string(coat_batch_add(&batch, ZEND_STRL("lock.info")), "name", ZEND_STRL("end_request"));
+		coat_batch_execute(&batch);
+	}
 	if (conn->locks || conn->pending_releases.length > 0) {
 		coat_batch_begin(&batch, conn, &COAT_G(settings), &err);
 		batch.fail_fast = true;
@@ -667,5 +696,5 @@ void coat_end_worker_request(coat_connection *conn)
 		coat_batch_execute(&batch);
 	}
 	coat_report_hits(conn);
-	coat_end_liveness(conn, COAT_REQUEST_SCOPED_LOCKS);
+	coat_end_liveness(conn, COAT_SESSION_LOCK);
 }

@@ -48,6 +48,7 @@ typedef struct {
 	zend_long wait_ms;         /* extra time for which the requests may block */
 	unsigned locks;            /* kinds of lock that the requests may acquire */
 	bool fail_fast;            /* do not wait for the daemon to restart */
+	bool is_interruptible;     /* run PHP's signal handlers while waiting */
 	bool force_send;           /* send even if the daemon is unresponsive */
 	coat_pipeline_slot *slots; /* one per request in a pipeline, otherwise NULL */
 	coat_cursor result;        /* without slots; valid until the connection's next batch */
@@ -73,8 +74,8 @@ typedef struct {
 	coat_retry_state retry_state;
 } coat_batch;
 
-/* `settings` supplies the timeouts. No PHP code may run until the batch has been executed, because
- * it could overwrite the connection's output buffer. */
+/* `settings` supplies the timeouts. No PHP code may run before coat_batch_execute(), because it
+ * could overwrite the connection's output buffer. */
 void coat_batch_begin(coat_batch *batch, coat_connection *conn, const coat_settings *settings, coat_error *err);
 
 /* Appends a request and returns the buffer for its parameters. */
@@ -85,7 +86,7 @@ coat_buffer *coat_batch_add(coat_batch *batch, const char *method, size_t length
 bool coat_batch_execute(coat_batch *batch);
 
 /* Throws the batch's error, after running the handlers of signals that arrived during a wait, which
- * pcntl would discard with an exception pending. */
+ * pcntl would discard with an exception pending. A handler's own exception takes precedence. */
 void coat_throw(const coat_batch *batch);
 
 /* Releases any locks that the connection still holds at request shutdown. Does not block. */

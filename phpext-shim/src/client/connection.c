@@ -75,10 +75,13 @@ int64_t coat_now_ms(void)
 
 coat_connection *coat_connection_get(const char *socket)
 {
-	coat_connection *conn = COAT_G(connections);
+	coat_connection *conn = NULL;
 
-	while (conn && strcmp(conn->socket, socket) != 0) {
-		conn = conn->next;
+	/* The oldest match is the last one. The others exist only for signal handlers. */
+	for (coat_connection *candidate = COAT_G(connections); candidate; candidate = candidate->next) {
+		if (!candidate->is_suspended && strcmp(candidate->socket, socket) == 0) {
+			conn = candidate;
+		}
 	}
 	if (!conn) {
 		conn = pecalloc(1, sizeof(*conn), 1);
@@ -225,7 +228,7 @@ static void coat_evict_connection(void)
 	for (conn = COAT_G(connections); conn; conn = conn->next) {
 		if (conn->fd >= 0) {
 			open++;
-			if (!conn->locks) {
+			if (!conn->locks && !conn->is_suspended) {
 				oldest = conn;
 			}
 		}

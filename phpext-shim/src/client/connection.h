@@ -4,8 +4,8 @@
  * Each process (or thread, under ZTS) has one persistent connection per socket, opened on first
  * use. A forked child closes the descriptors it inherits and opens its own.
  *
- * Only the deadline and max_execution_time interrupt a wait. If other signals did, a SIGCHLD could
- * cost a request its session.
+ * A signal does not end a wait, or a SIGCHLD could cost a request its session. Its PHP handler runs
+ * during the wait, and gets a second connection if it sends requests.
  */
 
 #ifndef COATCHECK_CONNECTION_H
@@ -48,6 +48,7 @@ typedef struct coat_connection {
 	pid_t pid;          /* the process that connected */
 	bool was_connected; /* if so, a missing socket suggests a restart */
 	coat_batch_state batch_state;
+	bool is_suspended;           /* signal handlers are running in the middle of its batch */
 	bool expects_late_responses; /* responses to earlier batches may arrive */
 	bool is_unresponsive;        /* nothing received since the last timeout */
 	int64_t last_contact_ms;     /* time of the latest response, or of the first request since */
@@ -73,7 +74,7 @@ typedef struct coat_connection {
 typedef enum {
 	COAT_IO_OK,
 	COAT_IO_TIMEOUT,
-	COAT_IO_INTERRUPTED, /* by max_execution_time */
+	COAT_IO_INTERRUPTED, /* by max_execution_time, or a signal handler that threw or exited */
 	COAT_IO_CLOSED,      /* EOF or socket error */
 } coat_io;
 
@@ -84,7 +85,8 @@ void coat_disable_fork_handler(void);
 
 int64_t coat_now_ms(void);
 
-/* Finds or creates the connection for a socket path, without opening it. */
+/* Finds or creates the connection for a socket path, without opening it. Never returns one that is
+ * suspended. */
 coat_connection *coat_connection_get(const char *socket);
 
 /* The same for the optional $socket argument of a PHP function; NULL selects coatcheck.socket.

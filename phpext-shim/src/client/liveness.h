@@ -12,14 +12,9 @@
 #include "php.h"
 
 /* Kinds of lock, combined as a bit mask. */
-#define COAT_SESSION_LOCK 1u
-#define COAT_BOUND_LOCKS 2u
-#define COAT_WORKER_BOUND_LOCKS 4u
-#define COAT_TRACKED_LOCKS 8u /* of either scope; see bound_locks.h */
-
-/* The kinds that end with one request of a long-running worker. */
-#define COAT_REQUEST_SCOPED_LOCKS (COAT_SESSION_LOCK | COAT_BOUND_LOCKS)
-#define COAT_ALL_LOCKS (COAT_REQUEST_SCOPED_LOCKS | COAT_WORKER_BOUND_LOCKS | COAT_TRACKED_LOCKS)
+#define COAT_SESSION_LOCK 1u  /* the session handler's */
+#define COAT_TRACKED_LOCKS 2u /* see bound_locks.h */
+#define COAT_ALL_LOCKS (COAT_SESSION_LOCK | COAT_TRACKED_LOCKS)
 
 typedef enum {
 	COAT_LIVENESS_UNLOCKED,

@@ -197,6 +197,11 @@ PS_OPEN_FUNC(coatcheck)
 	coat_session *session;
 	char error[256];
 
+	if (COAT_G(session) && COAT_G(session)->is_opening) {
+		php_error_docref(
+			NULL, E_WARNING, "coatcheck: a signal handler cannot open a session while another is being opened");
+		return FAILURE;
+	}
 	/* session_reset() reopens without closing. Close first, or we would deadlock on our own
 	 * lock. */
 	PS_SET_MOD_DATA(COAT_G(session));
@@ -215,17 +220,39 @@ PS_OPEN_FUNC(coatcheck)
 	return SUCCESS;
 }
 
+/* Signal handlers run during the lock wait and may call session functions, so the session is hidden
+ * from those meanwhile. Returns false if a handler has thrown, exited or closed the session. */
+static bool coat_open_interruptibly(void **mod_data, zend_string *id)
+{
+	coat_session *session = PS_GET_MOD_DATA();
+	php_session_status status = PS(session_status);
+
+	session->is_opening = true;
+	PS_SET_MOD_DATA(NULL);
+	coat_open_session(session, id);
+	PS_SET_MOD_DATA(session);
+	session->is_opening = false;
+	if (PS(session_status) != status) {
+		coat_release_session_lock(session);
+		session->is_loaded = false;
+		return false;
+	}
+	return !EG(exception);
+}
+
 PS_READ_FUNC(coatcheck)
 {
 	coat_session *session = PS_GET_MOD_DATA();
+	bool is_prefetched;
 
 	if (!session || !coat_check_id(session, key)) {
 		return FAILURE;
 	}
-	if (!session->is_prefetched || !coat_is_current(session, key)) {
-		coat_open_session(session, key);
-	}
+	is_prefetched = session->is_prefetched && coat_is_current(session, key);
 	session->is_prefetched = false;
+	if (is_prefetched ? EG(exception) != NULL : !coat_open_interruptibly(mod_data, key)) {
+		return FAILURE;
+	}
 	if (session->is_loaded ? session->lock == COAT_LOCK_DENIED : session->err.kind == COAT_ERROR_BUSY) {
 		coat_warn_lock_timeout(session);
 	} else if (!session->is_loaded) {
@@ -399,7 +426,10 @@ PS_VALIDATE_SID_FUNC(coatcheck)
 	}
 	if (!session->is_prefetched) {
 		session->is_prefetched = true;
-		coat_open_session(session, key);
+		if (!coat_open_interruptibly(mod_data, key) && !PS(id)) {
+			/* PHP is about to read the session that a signal handler has destroyed. */
+			PS(id) = zend_string_init(session->id, strlen(session->id), false);
+		}
 	}
 	if (!session->is_loaded || session->record != COAT_RECORD_MISSING) {
 		return SUCCESS;

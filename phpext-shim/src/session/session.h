@@ -38,6 +38,7 @@ typedef struct coat_session {
 	char token[COAT_TOKEN_LENGTH + 1];
 	bool token_active;  /* the token was sent, and its release is not confirmed */
 	bool is_prefetched; /* validate_sid has sent session.open on behalf of read */
+	bool is_opening;    /* session.open is in flight, so the caller is a signal handler */
 	bool is_loaded;     /* session.open succeeded */
 	bool is_undecoded;  /* a fatal error interrupted decoding, so $_SESSION is incomplete */
 	bool is_successor;  /* this request had read another session before this one */

@@ -230,6 +230,7 @@ bool coat_send_open(coat_session *session, bool lock)
 	out = coat_begin_session_request(session, &batch, "session.open", session->id, lock, &session->err);
 	if (lock) {
 		batch.locks = COAT_SESSION_LOCK;
+		batch.is_interruptible = true;
 		if (session->settings.lock_lease_ms != 0) {
 			coat_put_int(out, "lease_ms", session->settings.lock_lease_ms);
 		}

@@ -4,6 +4,8 @@ declare(strict_types=1);
 
 namespace Coatcheck\Client;
 
+use Coatcheck\Client\Testing\InMemoryTransport;
+use Coatcheck\Client\Transport\ConnectionPool;
 use Coatcheck\Client\Transport\ExtensionTransport;
 use Coatcheck\Client\Transport\StreamTransport;
 use Coatcheck\Client\Transport\TransportInterface;
@@ -67,13 +69,17 @@ final class Client implements ClientInterface
     /**
      * Ends one request or job of a long-running worker, for all clients of this process and for
      * both transports. Releases session locks and named locks, except worker-scoped and detached
-     * ones. Never throws. Not needed under php-fpm.
+     * ones, and those of other coroutines that are still running. Never throws.
+     * Not needed under php-fpm.
      */
     public static function endRequest(): void
     {
         RequestContext::resetSessionHistory();
         ExtensionTransport::endRequest();
-        StreamTransport::endRequest();
+        ConnectionPool::endRequest();
+        if (class_exists(InMemoryTransport::class, false)) {
+            InMemoryTransport::endRequest();
+        }
     }
 
     public function getTransport(): TransportInterface

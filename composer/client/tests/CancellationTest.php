@@ -12,7 +12,6 @@ use Coatcheck\Client\Tests\Support\Thrown;
 use Coatcheck\ConnectionException;
 use Coatcheck\TimeoutException;
 use Coatcheck\TooLargeException;
-use Coatcheck\UnavailableException;
 use PHPUnit\Framework\Attributes\DataProvider;
 use PHPUnit\Framework\TestCase;
 
@@ -96,16 +95,14 @@ final class CancellationTest extends TestCase
         $this->assertUnaffected($client);
     }
 
-    /** Only the stream transport can run PHP code in the middle of a request. */
-    public function testConcurrentUseThrowsAndAnInterruptedWaitIsCanceled(): void
+    public function testInterruptedWait(): void
     {
         TestEnvironment::requirePhpExtensions('pcntl');
-        $client = $this->connectAndLock(['transport' => 'stream']);
+        $client = $this->connectAndLock();
         $client->acquireLock('released', 'token', null, bound: true);
         $wasAsync = pcntl_async_signals(true);
         pcntl_signal(SIGUSR1, static function () use ($client): void {
-            self::assertSame('concurrent_use', Thrown::by($client->ping(...), UnavailableException::class)->getReason());
-            Thrown::by(static fn () => $client->releaseLock('released', 'token'), UnavailableException::class);
+            self::assertTrue($client->releaseLock('released', 'token'));
             throw new \DomainException();
         });
         $sender = ChildProcess::fork(function (): void {

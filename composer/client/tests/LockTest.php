@@ -12,15 +12,13 @@ use Coatcheck\Client\Tests\Support\TestEnvironment;
 use Coatcheck\Client\Tests\Support\Thrown;
 use Coatcheck\Lock;
 use Coatcheck\LockLostException;
-use Coatcheck\LockMode;
-use Coatcheck\LockTimeoutException;
 use PHPUnit\Framework\Attributes\Group;
 use PHPUnit\Framework\Attributes\TestWith;
 use PHPUnit\Framework\TestCase;
 
 /**
- * The contract of Coatcheck\Lock. The suite runs with and without the extension, and so tests it
- * over both transports.
+ * Coatcheck\Lock across processes and restarts. The suite runs with and without the extension, and
+ * so tests it over both transports. LockObjectCases has the cases within one process.
  */
 final class LockTest extends TestCase
 {
@@ -69,6 +67,11 @@ final class LockTest extends TestCase
         array_map($this->observer->lock(...), [$this->name], [30]);
     }
 
+    public function testTryAcquireThrowsIfTheDaemonIsUnreachable(): void
+    {
+        Thrown::by(self::connect('/nonexistent')->lock('a')->tryAcquire(...), \Coatcheck\ConnectionException::class);
+    }
+
     public function testLockUsesItsClient(): void
     {
         $spy = new SpyTransport(Client::connect(Daemon::sharedSocket()));
@@ -106,25 +109,6 @@ final class LockTest extends TestCase
         self::assertTrue($waiter->wait());
     }
 
-    public function testMutualExclusionAndFencingTokens(): void
-    {
-        $first = $this->createLock();
-        $second = $this->createLock();
-        $token = $first->acquire();
-        self::assertSame($token, $first->fencingToken());
-        self::assertTrue($first->isHeld());
-        self::assertFalse($second->tryAcquire());
-        self::assertFalse($second->isHeld());
-        $second->release();
-        $timeout = Thrown::by(static fn () => $second->acquire(0.05), LockTimeoutException::class);
-        self::assertSame(getmypid(), $timeout->getDetails()['holder']['pid']);
-        self::assertSame("Timed out waiting for lock \"$this->name\"", $timeout->getMessage());
-        self::assertSame('wait_timeout', $timeout->getReason());
-        Thrown::by(static fn () => $second->run(self::fail(...), waitSeconds: 0), LockTimeoutException::class);
-        $first->release();
-        self::assertGreaterThan($token, $second->acquire());
-    }
-
     public function testWaiterAcquiresAfterRelease(): void
     {
         $lock = $this->createLock();
@@ -133,72 +117,6 @@ final class LockTest extends TestCase
         Daemon::eventually('the child waits', fn () => $this->observer->lockInfo($this->name)['waiters'] === 1);
         $lock->release();
         self::assertGreaterThan($token, (int) $waiter->wait());
-    }
-
-    public function testRunAndDestructorRelease(): void
-    {
-        $lock = $this->createLock();
-        self::assertTrue($lock->run($lock->isHeld(...)));
-        self::assertNull($this->observer->lockInfo($this->name));
-        Thrown::by(static fn () => $lock->run(static fn () => throw new \DomainException()), \DomainException::class);
-        self::assertNull($this->observer->lockInfo($this->name));
-        $this->createLock()->acquire();
-        self::assertNull($this->observer->lockInfo($this->name));
-    }
-
-    public function testEveryOperationOnALostLockThrows(): void
-    {
-        $lock = $this->createLock();
-        foreach (['release', 'assertHeld', 'fencingToken', 'acquire', 'tryAcquire'] as $operation) {
-            $lock->acquire();
-            $this->observer->forceReleaseLock($this->name);
-            $lost = Thrown::by($lock->$operation(...), LockLostException::class);
-            self::assertSame("Lock \"$this->name\" was lost; another process may have acquired it", $lost->getMessage());
-        }
-        Thrown::by(fn () => $lock->run(function () use ($lock): void {
-            $this->observer->forceReleaseLock($this->name);
-            self::assertFalse($lock->isHeld());
-        }), LockLostException::class);
-        Thrown::by(fn () => $lock->run(function (): void {
-            $this->observer->forceReleaseLock($this->name);
-            throw new \DomainException('takes precedence');
-        }), \DomainException::class);
-    }
-
-    public function testSharedLocksAndSemaphores(): void
-    {
-        $one = $this->createLock(mode: LockMode::Shared);
-        $two = $this->createLock(slots: 2);
-        self::assertTrue($one->tryAcquire() && $two->tryAcquire());
-        self::assertFalse($this->createLock()->tryAcquire());
-        self::assertFalse($this->createLock(slots: 2)->tryAcquire());
-        self::assertTrue($this->createLock(mode: LockMode::Shared)->tryAcquire());
-    }
-
-    public function testMisuseThrows(): void
-    {
-        $lock = $this->createLock();
-        Thrown::by(fn () => new Lock($this->observer, ''), \ValueError::class);
-        Thrown::by(fn () => new Lock($this->observer, 'a', slots: -1), \ValueError::class);
-        foreach ([-1, NAN, INF] as $wait) {
-            Thrown::by(static fn () => $lock->acquire($wait), \ValueError::class);
-        }
-        Thrown::by(static fn () => clone $lock, \Error::class);
-        Thrown::by(static fn () => serialize($lock), \Exception::class);
-        Thrown::by($lock->fencingToken(...), \LogicException::class);
-        Thrown::by(self::connect('/nonexistent')->lock('a')->tryAcquire(...), \Coatcheck\ConnectionException::class);
-    }
-
-    public function testFibersCannotEnterOrDropEachOthersLock(): void
-    {
-        $lock = $this->createLock();
-        $fiber = new \Fiber(static fn () => $lock->run(\Fiber::suspend(...)));
-        $fiber->start();
-        Thrown::by(static fn () => $lock->run(self::fail(...)), \LogicException::class);
-        self::assertFalse($this->createLock()->tryAcquire());
-        self::assertTrue($lock->isHeld());
-        unset($fiber);
-        self::assertNull($this->observer->lockInfo($this->name));
     }
 
     public function testForkedChildDoesNotInheritTheLock(): void
@@ -245,23 +163,6 @@ final class LockTest extends TestCase
         } finally {
             self::assertTrue(posix_kill($survivor, SIGKILL));
         }
-    }
-
-    public function testEndRequestRetainsOnlyWorkerLocks(): void
-    {
-        $client = Client::connect(Daemon::sharedSocket());
-        $session = ['id' => $this->name, 'token' => 'token'];
-        $client->call('session.open', $session);
-        $requestLock = $this->createLock();
-        $requestLock->acquire();
-        $workerLock = $this->createLock(bucket: 'worker', workerScoped: true);
-        $workerLock->acquire();
-
-        $this->createLock(bucket: 'loop')->run(Client::endRequest(...));
-
-        self::assertFalse($this->observer->call('session.is_locked', $session));
-        self::assertTrue($workerLock->isHeld());
-        Thrown::by($requestLock->release(...), LockLostException::class);
     }
 
     public function testRestartWithoutDataLosesTheLock(): void

@@ -4,9 +4,9 @@ declare(strict_types=1);
 
 namespace Coatcheck\Client\Tests;
 
-use Coatcheck\Client\Tests\Contract\ClientContract;
+use Coatcheck\Client\Tests\Contract\TransportContract;
 
-final class StreamTest extends ClientContract
+final class StreamTest extends TransportContract
 {
     protected const OPTIONS = ['transport' => 'stream'];
 }

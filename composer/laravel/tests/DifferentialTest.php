@@ -15,11 +15,18 @@ use Coatcheck\Laravel\Cache\CoatcheckStore;
 use Coatcheck\Laravel\Tests\Support\Laravel10RedisConnector;
 use Coatcheck\Laravel\Tests\Support\LaravelTestCase;
 use Coatcheck\Laravel\Tests\Support\Queue;
+use Coatcheck\Laravel\Tests\Support\TimedJob;
 use Illuminate\Cache\RateLimiter;
 use Illuminate\Cache\Repository;
+use Illuminate\Contracts\Debug\ExceptionHandler;
 use Illuminate\Foundation\Application;
 use Illuminate\Http\Request;
 use Illuminate\Http\Response;
+use Illuminate\Queue\MaxAttemptsExceededException;
+use Illuminate\Queue\NullQueue;
+use Illuminate\Queue\QueueManager;
+use Illuminate\Queue\Worker;
+use Illuminate\Queue\WorkerOptions;
 use Illuminate\Redis\RedisServiceProvider;
 use Illuminate\Routing\Route;
 use Illuminate\Session\Middleware\StartSession;
@@ -369,6 +376,43 @@ final class DifferentialTest extends LaravelTestCase
             }
         }
         self::assertSame($firstWriters['redis'], $firstWriters['coatcheck']);
+    }
+
+    /** The waits outlast ChildProcess::receive(), so only the job's timeout can end them in time. */
+    public function testJobTimesOutWhileItWaitsForALock(): void
+    {
+        $this->assertSameAsRedis(function (Application $holder, Application $worker): string {
+            $holder->make('cache')->lock('report', 600)->get();
+            return $this->awaitJobFailure($worker, static fn () => $worker->make('cache')->lock('report', 600)->block(600));
+        });
+    }
+
+    public function testJobTimesOutWhileItWaitsForASession(): void
+    {
+        $this->assertSameAsRedis(function (Application $holder, Application $worker): string {
+            $worker->make('config')->set('coatcheck.session.lock_wait', 600);
+            $id = bin2hex(random_bytes(20));
+            self::serve($holder, $id, static fn (Store $session) => $session->put('key', 'value'));
+            $job = static fn () => self::serve($worker, $id, static fn () => null);
+            return self::serve($holder, $id, fn () => $this->awaitJobFailure($worker, $job));
+        });
+    }
+
+    /** Runs a TimedJob in a queue worker, and returns the class of the exception that fails it. */
+    private function awaitJobFailure(Application $app, \Closure $handle): string
+    {
+        $exceptionHandler = $this->createStub(ExceptionHandler::class);
+        $queue = $this->createStub(NullQueue::class);
+        $manager = $this->createStub(QueueManager::class);
+        $manager->method('connection')->willReturn($queue);
+        $child = ChildProcess::fork(static function (\Closure $report) use ($app, $handle, $exceptionHandler, $queue, $manager): void {
+            $queue->method('pop')->willReturn(new TimedJob($app, $handle, static fn (\Throwable $e) => $report($e::class)));
+            $worker = new Worker($manager, $app->make('events'), $exceptionHandler, static fn () => false);
+            $worker->setCache($app->make('cache')->store())->daemon('test', 'default', new WorkerOptions(memory: 1024));
+        });
+        $failure = $child->wait(); // the worker kills itself
+        self::assertTrue(is_a($failure, MaxAttemptsExceededException::class, true), $failure);
+        return $failure;
     }
 
     /** @param \Closure(Application, Application): mixed $scenario */

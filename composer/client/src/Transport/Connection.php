@@ -47,6 +47,12 @@ final class Connection
     /** An empty Unix socket buffer accepts this many bytes without blocking. */
     private const WRITE_CHUNK_BYTES = 65536;
 
+    /** At least the stream's chunk size, so that PHP buffers nothing that Coroutine::read() would skip. */
+    private const READ_BYTES = self::BUSY;
+
+    /** Bounds the delay of a signal that arrives just before the process blocks. */
+    private const SIGNAL_CHECK_SECONDS = 0.1;
+
     private const RETRY_MICROSECONDS = 10_000;
 
     /** A daemon that was alive within this window is assumed to be restarting. */
@@ -58,8 +64,6 @@ final class Connection
     private const ECONNREFUSED = [111, 61];
     private const EINTR = [4];
     private const EAGAIN = [11, 35];
-
-    public readonly Liveness $liveness;
 
     public bool $isEstablished = false;
 
@@ -87,6 +91,9 @@ final class Connection
     /** @var resource|null */
     private $stream = null;
 
+    /** Whether Swoole has replaced the stream's implementation. */
+    private bool $isHooked = false;
+
     /** @var resource|null see releaseLocksAfterShutdown() */
     private $shutdownHook = null;
 
@@ -107,12 +114,14 @@ final class Connection
     /** Whether the peer sent more data than the pending requests can account for. */
     private bool $hasUnsolicitedData = false;
 
-    public function __construct(private readonly ConnectOptions $options)
-    {
+    public function __construct(
+        private readonly ConnectOptions $options,
+        private readonly Liveness $liveness,
+        bool $isPersistent,
+    ) {
         // A random start prevents late responses to an earlier PHP request from matching.
         $this->nextId = random_int(1, 0x3fffffff);
-        $this->liveness = new Liveness($options);
-        $this->mayPersist = $options->isPersistent && PostShutdownHook::isSupported();
+        $this->mayPersist = $isPersistent && PostShutdownHook::isSupported();
     }
 
     /** Reserves $count consecutive request IDs and returns the first. */
@@ -121,6 +130,20 @@ final class Connection
         $first = $this->nextId > 0x7fffffff - $count ? 1 : $this->nextId;
         $this->nextId = $first + $count;
         return $first;
+    }
+
+    /** Reports whether a batch is in flight. Closes the connection if its batch will never finish. */
+    public function isBusy(): bool
+    {
+        if ($this->activeBatch === null) {
+            return false;
+        }
+        if ($this->activeBatch->get() !== null && (error_get_last()['type'] ?? 0) !== E_ERROR) {
+            return true;
+        }
+        $this->close(); // exit() or a fatal error ended the batch in an unknown state
+        $this->activeBatch = null;
+        return false;
     }
 
     public function mayHoldLocks(): bool
@@ -258,7 +281,7 @@ final class Connection
     public function flush(int $maxFrameBytes, Deadline $deadline): int
     {
         stream_set_chunk_size($this->stream, self::BUSY);
-        if (strlen($this->writeBuffer) <= self::WRITE_CHUNK_BYTES) {
+        if (!$this->isHooked && strlen($this->writeBuffer) <= self::WRITE_CHUNK_BYTES) {
             $this->applyDeadline($deadline);
             $sent = (int) @fwrite($this->stream, $this->writeBuffer);
             $this->writeBuffer = substr($this->writeBuffer, $sent);
@@ -273,7 +296,7 @@ final class Connection
     {
         if ($this->writeBuffer !== '' && $this->ownsStream()) {
             stream_set_blocking($this->stream, false);
-            $sent = (int) @fwrite($this->stream, $this->writeBuffer);
+            $sent = (int) $this->writeWithoutBlocking($this->writeBuffer);
             $this->writeBuffer = substr($this->writeBuffer, $sent);
             stream_set_blocking($this->stream, true);
         }
@@ -296,7 +319,7 @@ final class Connection
     /** Releases all bound locks at the end of the PHP request, without waiting for the daemon. */
     private function endRequest(): void
     {
-        $this->liveness->endRequest(retainWorkerScoped: false);
+        $this->liveness->reset();
         if (!$this->mayHoldLocks() || !$this->isAlive()) {
             return;
         }
@@ -357,9 +380,28 @@ final class Connection
                     return $body;
                 }
             }
-            $signals->dispatch();
-            $this->fillReadBuffer($deadline);
+            if ($signals->isDeferring() || $this->isHooked) {
+                $this->fillReadBufferInterruptibly($deadline, $signals);
+            } else {
+                $this->fillReadBuffer($deadline);
+            }
         }
+    }
+
+    /** Runs signal handlers while it waits, which fread() would not: PHP restarts it after a signal. */
+    private function fillReadBufferInterruptibly(Deadline $deadline, SignalGuard $signals): void
+    {
+        do {
+            $signals->dispatch();
+            $slice = $signals->isDeferring() ? $deadline->cappedAt(self::SIGNAL_CHECK_SECONDS) : $deadline;
+            if (!$this->isHooked) {
+                $this->awaitIo($slice, orWritable: false);
+            }
+            if ($this->read($this->isHooked ? $slice->remainingMicroseconds() : 1_000)) {
+                return;
+            }
+        } while (!$deadline->hasExpired());
+        throw TransportException::timedOut($this->isEstablished);
     }
 
     private static function isValidFrameLength(int $length, int $maxFrameBytes): bool
@@ -369,23 +411,43 @@ final class Connection
 
     private function fillReadBuffer(Deadline $deadline): void
     {
-        $this->applyDeadline($deadline);
-        $bytes = @fread($this->stream, self::READY);
-        if ($bytes !== false && $bytes !== '') {
-            // Compacting only here copies less than one frame, however long the pipeline is.
-            if ($this->readOffset > 0) {
-                $this->readBuffer = substr($this->readBuffer, $this->readOffset);
-                $this->readOffset = 0;
-            }
-            $this->readBuffer .= $bytes;
-            $this->unresponsiveSince = null;
-            return;
+        $remaining = $deadline->remainingMicroseconds();
+        if ($remaining === 0) {
+            throw TransportException::timedOut();
         }
-        $timedOut = stream_get_meta_data($this->stream)['timed_out'];
-        throw $timedOut ? TransportException::timedOut($this->isEstablished) : TransportException::closed();
+        if (!$this->read($remaining)) {
+            throw TransportException::timedOut($this->isEstablished);
+        }
     }
 
-    /** Sets the stream timeout for the next fread() or fwrite(). */
+    /**
+     * @return bool false if nothing arrived in time
+     *
+     * @throws TransportException on disconnect
+     */
+    private function read(int $timeoutMicroseconds): bool
+    {
+        if ($this->isHooked) {
+            $bytes = Coroutine::read($this->stream, self::READ_BYTES, $timeoutMicroseconds);
+        } else {
+            stream_set_timeout($this->stream, intdiv($timeoutMicroseconds, 1_000_000), $timeoutMicroseconds % 1_000_000);
+            $bytes = @fread($this->stream, self::READ_BYTES);
+        }
+        if ($bytes === false || $bytes === '') {
+            $isOpen = $this->isHooked ? $bytes === false : stream_get_meta_data($this->stream)['timed_out'];
+            return $isOpen ? false : throw TransportException::closed();
+        }
+        // Compacting only here copies less than one frame, however long the pipeline is.
+        if ($this->readOffset > 0) {
+            $this->readBuffer = substr($this->readBuffer, $this->readOffset);
+            $this->readOffset = 0;
+        }
+        $this->readBuffer .= $bytes;
+        $this->unresponsiveSince = null;
+        return true;
+    }
+
+    /** Sets the stream timeout for the next fwrite(). */
     private function applyDeadline(Deadline $deadline): void
     {
         $remaining = $deadline->remainingMicroseconds();
@@ -415,7 +477,7 @@ final class Connection
         $sent = 0;
         $frameOffset = $this->readOffset; // position of the next frame in the read buffer
         while ($sent < $length && !$deadline->hasExpired()) {
-            $written = @fwrite($this->stream, substr($bytes, $sent, self::WRITE_CHUNK_BYTES));
+            $written = $this->writeWithoutBlocking(substr($bytes, $sent, self::WRITE_CHUNK_BYTES));
             if ($written === false && feof($this->stream)) {
                 return $sent;
             }
@@ -423,7 +485,7 @@ final class Connection
             if ($written > 0) {
                 $this->unresponsiveSince = null; // the daemon is reading again
             }
-            $this->readBuffer .= (string) @fread($this->stream, self::READY);
+            $this->readBuffer .= (string) @fread($this->stream, self::READ_BYTES);
             while (!$this->hasUnsolicitedData && strlen($this->readBuffer) - $frameOffset >= 4) {
                 $size = unpack('N', $this->readBuffer, $frameOffset)[1];
                 $responses--;
@@ -434,16 +496,28 @@ final class Connection
                 return $sent;
             }
             if ((int) $written === 0 && $sent < $length) {
-                $this->awaitIo($deadline);
+                $this->awaitIo($deadline, orWritable: true);
             }
         }
         return $sent;
     }
 
-    private function awaitIo(Deadline $deadline): void
+    /**
+     * The stream must be in non-blocking mode.
+     *
+     * @return int|false the number of bytes written
+     */
+    private function writeWithoutBlocking(string $bytes): int|false
+    {
+        return $this->isHooked ? Coroutine::write($this->stream, $bytes) : @fwrite($this->stream, $bytes);
+    }
+
+    /** Waits until the stream is readable. May return early. */
+    private function awaitIo(Deadline $deadline, bool $orWritable): void
     {
         $remaining = $deadline->remainingMicroseconds();
-        $read = $write = [$this->stream];
+        $read = [$this->stream];
+        $write = $orWritable ? $read : null;
         $except = null;
         if (@stream_select($read, $write, $except, intdiv($remaining, 1_000_000), $remaining % 1_000_000) === false) {
             usleep(1_000); // a signal, or a descriptor number that is too high for select()
@@ -484,6 +558,7 @@ final class Connection
         stream_set_chunk_size($stream, self::READY);
         stream_set_blocking($stream, true);
         $this->stream = $stream;
+        $this->isHooked = Coroutine::isHooked($stream);
         $this->pid = (int) getmypid();
         $this->wasConnected = true;
         $this->mayPersist = false;

@@ -4,14 +4,20 @@ declare(strict_types=1);
 
 namespace Coatcheck\Client\Transport;
 
+use Coatcheck\Client\ConnectOptions;
 use Coatcheck\InvalidArgumentException;
 
 /**
  * Sends requests through the extension, which manages the connection, timeouts, forks and the
  * release of bound locks. It keeps its socket even if coatcheck.socket changes later.
+ *
+ * The extension cannot yield to other coroutines, so their requests use the stream transport.
  */
 final class ExtensionTransport implements TransportInterface
 {
+    /** @var array<string, StreamTransport> by socket; like the extension's, they outlive their clients */
+    private static array $coroutineTransports = [];
+
     /** @throws InvalidArgumentException if the extension is not loaded or uses another socket */
     public function __construct(private readonly string $socket)
     {
@@ -31,13 +37,16 @@ final class ExtensionTransport implements TransportInterface
     /** Releases the request-scoped locks on all of the extension's connections. */
     public static function endRequest(): void
     {
-        if (extension_loaded('coatcheck')) {
+        if (extension_loaded('coatcheck') && !Coroutine::isRunning()) {
             coatcheck_end_request();
         }
     }
 
     public function call(string $method, array $params = []): mixed
     {
+        if (Coroutine::isRunning()) {
+            return $this->getCoroutineTransport()->call($method, $params);
+        }
         try {
             return coatcheck_call($method, $params, null, $this->socket);
         } catch (\ValueError $error) {
@@ -47,6 +56,9 @@ final class ExtensionTransport implements TransportInterface
 
     public function pipeline(array $calls): array
     {
+        if (Coroutine::isRunning()) {
+            return $this->getCoroutineTransport()->pipeline($calls);
+        }
         try {
             return coatcheck_pipeline($calls, $this->socket);
         } catch (\ValueError | \TypeError $error) {
@@ -57,6 +69,11 @@ final class ExtensionTransport implements TransportInterface
     public function socket(): string
     {
         return $this->socket;
+    }
+
+    private function getCoroutineTransport(): StreamTransport
+    {
+        return self::$coroutineTransports[$this->socket] ??= new StreamTransport(new ConnectOptions($this->socket));
     }
 
     private static function configuredSocket(): string

@@ -18,7 +18,7 @@ use Coatcheck\OutcomeUnknownException;
  * the descriptor, and with it the file lock, until the socket is read or closed. That happens after
  * the last release, and at the latest when the PHP request or the process ends.
  *
- * Unlike the connection's state, this state outlives a disconnect, as the locks may.
+ * This state outlives a disconnect, as the locks may, and the connections of a pool share it.
  *
  * @internal
  */
@@ -33,14 +33,24 @@ final class Liveness
     private int $id = 0;
     private int $pid = 0;
 
-    /** @var array<string, bool> whether each held lock is worker-scoped, by the frame that releases it */
+    /** @var array<string, BoundLock> the held locks, by the frame that releases each */
     private array $locks = [];
 
-    /** Releases that the daemon may have missed. It would renew those locks along with the others. */
-    private string $pendingReleases = '';
+    /**
+     * @var array<string, true> the frames of releases that the daemon may have missed. It would renew
+     *     those locks along with the others.
+     */
+    private array $pendingReleases = [];
+
+    /**
+     * @var \WeakMap<RequestBatch, array<string, true>> the batches in flight that request a lock or
+     *     carry pending releases, and those releases
+     */
+    private \WeakMap $activeBatches;
 
     public function __construct(private readonly ConnectOptions $options)
     {
+        $this->activeBatches = new \WeakMap();
     }
 
     /**
@@ -50,24 +60,26 @@ final class Liveness
      */
     public function prepare(RequestBatch $batch): string
     {
-        if ($this->pid !== getmypid()) { // a forked child holds none of its parent's locks
-            $this->reset();
-            $this->pid = (int) getmypid();
-        }
+        $this->resetAfterFork();
+        $setLiveness = '';
         foreach ($batch->requests as [$method, $params]) {
             if (Methods::mayBindLock($method, $params)) {
+                $this->activeBatches[$batch] = [];
                 $this->register();
-                return $this->pendingReleases
-                    . RequestBatch::encodeNotification('server.set_liveness', ['liveness' => $this->id]);
+                $setLiveness = RequestBatch::encodeNotification('server.set_liveness', ['liveness' => $this->id]);
+                break;
             }
         }
-        return $this->pendingReleases;
+        if ($this->pendingReleases !== []) {
+            $this->activeBatches[$batch] = $this->pendingReleases;
+        }
+        return implode(array_keys($this->pendingReleases)) . $setLiveness;
     }
 
     /** Records the locks that a batch acquired or gave up, whether or not it succeeded. */
     public function update(RequestBatch $batch): void
     {
-        if ($this->stream === null) {
+        if ($this->isUnused()) {
             return;
         }
         $responses = $batch->isComplete() ? $batch->responses() : [];
@@ -75,8 +87,10 @@ final class Liveness
         $isAdministrative = count($batch->requests) === 1
             && preg_match('/^(server|cluster)\./', $batch->requests[0][0]) === 1;
         if ($responses !== [] && !$responses[0] instanceof CoatcheckException && !$isAdministrative) {
-            $this->pendingReleases = ''; // they preceded a request that succeeded
+            // They preceded a request that succeeded.
+            $this->pendingReleases = array_diff_key($this->pendingReleases, $this->activeBatches[$batch] ?? []);
         }
+        unset($this->activeBatches[$batch]);
         foreach ($batch->requests as $index => [$method, $params]) {
             $response = $responses[$index] ?? null;
             $succeeded = $responses !== [] && !$response instanceof CoatcheckException;
@@ -87,26 +101,48 @@ final class Liveness
                 // After an unknown outcome, only a named lock is expected to be released.
                 $mayBeHeld = $succeeded ? ($response['locked'] ?? true) : $isUnknown && isset($params['name']);
                 if ($mayBeHeld) {
-                    $this->locks[self::encodeRelease($params)] ??= ($params['worker'] ?? false) === true;
+                    $lock = new BoundLock($params);
+                    $this->locks[$lock->encodeRelease()] ??= $lock;
                 }
             } elseif (Methods::givesUpLock($method, $params, $response)) {
-                $this->untrackLock(self::encodeRelease($params), isReleased: $succeeded);
+                $this->untrackLock((new BoundLock($params))->encodeRelease(), isReleased: $succeeded);
             }
         }
-        $this->resetIfUnused();
+        if ($this->isUnused()) {
+            $this->reset();
+        }
     }
 
-    /** Gives up the locks of a request, which the current connection may not know. */
-    public function endRequest(bool $retainWorkerScoped): void
+    /** Reports whether no lock is held or requested. */
+    public function isUnused(): bool
     {
-        $this->abandonLocks($retainWorkerScoped);
-        $this->resetIfUnused();
+        return $this->locks === [] && count($this->activeBatches) === 0;
     }
 
-    private function abandonLocks(bool $retainWorkerScoped): void
+    public function hasPendingReleases(): bool
     {
-        foreach ($this->locks as $release => $isWorkerScoped) {
-            if (!$isWorkerScoped || !$retainWorkerScoped) {
+        return $this->pendingReleases !== [];
+    }
+
+    /** Reports whether another coroutine holds a lock that excludes this one. */
+    public function hasConflictingCoroutine(BoundLock $requested): bool
+    {
+        $this->resetAfterFork();
+        foreach ($this->locks as $lock) {
+            if ($lock->coroutineId !== $requested->coroutineId && $lock->excludes($requested)) {
+                return true;
+            }
+        }
+        return false;
+    }
+
+    /** Queues releases for the locks of this coroutine and of those that have ended. */
+    public function abandonLocks(bool $retainWorkerScoped): void
+    {
+        $this->resetAfterFork();
+        foreach ($this->locks as $release => $lock) {
+            $isRetained = $lock->isWorkerScoped && $retainWorkerScoped;
+            if (!$isRetained && Coroutine::isCurrentOrEnded($lock->coroutineId)) {
                 $this->untrackLock($release, isReleased: false);
             }
         }
@@ -115,20 +151,9 @@ final class Liveness
     private function untrackLock(string $release, bool $isReleased): void
     {
         if (isset($this->locks[$release]) && !$isReleased) {
-            $this->pendingReleases .= $release;
+            $this->pendingReleases[$release] = true;
         }
         unset($this->locks[$release]);
-    }
-
-    /** @param array<string, mixed> $params of any request for the lock */
-    private static function encodeRelease(array $params): string
-    {
-        [$method, $key, $keyspace] = isset($params['name']) ? ['lock.release', 'name', 'bucket'] : ['session.release', 'id', 'prefix'];
-        return RequestBatch::encodeNotification($method, [
-            $key => $params[$key] ?? '',
-            $keyspace => $params[$keyspace] ?? '',
-            'token' => $params['token'],
-        ]);
     }
 
     /**
@@ -149,8 +174,11 @@ final class Liveness
         stream_set_blocking($stream, false);
         @fwrite($stream, StreamTransport::encodeHello(1, ['liveness' => 0, 'lock_liveness' => true]));
         @stream_socket_shutdown($stream, STREAM_SHUT_WR); // so that it does not occupy a connection slot
-        $this->id = $this->decodeId($this->peekResponse($stream));
-        $this->stream = $this->id === 0 ? null : $stream;
+        $id = $this->decodeId($this->peekResponse($stream));
+        if ($id !== 0 && $this->id === 0) { // another coroutine may have been faster
+            $this->id = $id;
+            $this->stream = $stream;
+        }
     }
 
     /** Other kernels may install or discard a descriptor when its message is only peeked at. */
@@ -196,14 +224,17 @@ final class Liveness
         return is_int($id) ? $id : 0;
     }
 
-    private function resetIfUnused(): void
+    /** A forked child holds none of its parent's locks. */
+    private function resetAfterFork(): void
     {
-        if ($this->locks === []) {
+        if ($this->pid !== getmypid()) {
             $this->reset();
+            $this->pid = (int) getmypid();
         }
     }
 
-    private function reset(): void
+    /** Unlocks the byte, so that a restarted daemon releases whatever it still considers held. */
+    public function reset(): void
     {
         // Closing is not enough, because child processes inherit the socket.
         if (is_resource($this->stream) && $this->pid === getmypid()) {
@@ -212,6 +243,6 @@ final class Liveness
         $this->stream = null;
         $this->id = 0;
         $this->locks = [];
-        $this->pendingReleases = '';
+        $this->pendingReleases = [];
     }
 }

@@ -193,6 +193,12 @@ final class RequestBatch
         $this->responses = [];
     }
 
+    /** Returns the result or exception of one request of a complete batch. */
+    public function response(int $index): mixed
+    {
+        return $this->responses[$index];
+    }
+
     /** @return list<mixed> results and exceptions in request order */
     public function responses(): array
     {

@@ -21,6 +21,11 @@ final class SignalGuard
             && pcntl_async_signals(false);
     }
 
+    public function isDeferring(): bool
+    {
+        return $this->isDeferring;
+    }
+
     /** Runs the pending handlers, which may throw or exit. */
     public function dispatch(): void
     {

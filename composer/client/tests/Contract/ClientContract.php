@@ -5,40 +5,44 @@ declare(strict_types=1);
 namespace Coatcheck\Client\Tests\Contract;
 
 use Coatcheck\Client\Client;
-use Coatcheck\Client\Tests\Support\Daemon;
 use PHPUnit\Framework\TestCase;
 
 /**
- * Contract tests for transports, run against a real daemon. Each transport has a subclass.
+ * What a client does within one process. Both transports and the in-memory fake have a subclass.
  */
 abstract class ClientContract extends TestCase
 {
     use KeyValueCases;
     use LockCases;
+    use LockObjectCases;
     use SessionCases;
-    use ErrorCases;
-    use ForkCases;
-
-    /** The options of Client::connect(). */
-    protected const OPTIONS = [];
 
     protected Client $client;
 
+    /** Another client of the same store. */
+    protected Client $other;
+
+    /** A lock name and session ID for this test alone. */
+    protected string $name;
+
+    /** @return array{Client, Client} the client under test, and another one of the same store */
+    abstract protected function createClients(): array;
+
     protected function setUp(): void
     {
-        $this->client = Client::connect(Daemon::sharedSocket(), static::OPTIONS);
+        [$this->client, $this->other] = $this->createClients();
         $this->client->flush();
+        $this->name = self::uniqueName('name');
+    }
+
+    protected function tearDown(): void
+    {
+        unset($this->client, $this->other);
     }
 
     /** Returns a name that no other test uses, because locks and sessions outlive a flush. */
     protected static function uniqueName(string $prefix): string
     {
         return $prefix . '-' . bin2hex(random_bytes(6));
-    }
-
-    /** Returns another client of the same daemon. It always has its own connection. */
-    protected static function connectOtherClient(): Client
-    {
-        return Client::connect(Daemon::sharedSocket(), ['transport' => 'stream']);
     }
 }

@@ -256,7 +256,7 @@ trait KeyValueCases
         $known = $this->client->wait('key', 0, 1);
         self::assertSame('old', $known['value']);
         self::assertNull($this->client->wait('key', $known['version'], 0.02));
-        self::connectOtherClient()->set('key', 'new');
+        $this->other->set('key', 'new');
         $next = $this->client->wait('key', $known['version'], 5);
         self::assertSame('new', $next['value']);
         self::assertGreaterThan($known['version'], $next['version']);

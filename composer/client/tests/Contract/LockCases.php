@@ -5,7 +5,6 @@ declare(strict_types=1);
 namespace Coatcheck\Client\Tests\Contract;
 
 use Coatcheck\BusyException;
-use Coatcheck\Client\Tests\Support\ChildProcess;
 use Coatcheck\Client\Tests\Support\Thrown;
 use Coatcheck\Client\Token;
 use Coatcheck\RefusedException;
@@ -20,18 +19,6 @@ trait LockCases
         self::assertFalse($this->client->releaseLock($name, 'first'));
         Thrown::by(fn () => $this->client->renewLock($name, 'first', 60), RefusedException::class);
         self::assertTrue($this->client->releaseLock($name, 'second'));
-    }
-
-    public function testDetachedLockOutlivesItsProcess(): void
-    {
-        $name = self::uniqueName('lock');
-        ChildProcess::fork(fn () => $this->client->acquireLock($name, 'token', 60))->wait();
-        $busy = Thrown::by(fn () => $this->client->acquireLock($name, 'other', 60, 0.1), BusyException::class);
-        self::assertGreaterThanOrEqual(100, $busy->getDetails()['waited_ms']);
-        $this->client->renewLock($name, 'token', 600);
-        $held = array_column($this->client->heldLocks(), null, 'name')[$name];
-        self::assertGreaterThan(60_000, $held['holders'][0]['lease_left_ms']);
-        self::assertTrue($this->client->releaseLock($name, 'token'));
     }
 
     public function testOnlySoleReaderCanUpgrade(): void
@@ -69,5 +56,24 @@ trait LockCases
         self::assertSame($fencingToken, $busy->getDetails()['holder']['fencing_token']);
         self::assertTrue($this->client->releaseLock($name, $token));
         Thrown::by(fn () => $this->client->renewLock($name, $token, 60), RefusedException::class);
+    }
+
+    public function testOwnerCanReleaseButNotReacquire(): void
+    {
+        $this->client->acquireLock($this->name, 'token', 60, owner: 'owner');
+        Thrown::by(fn () => $this->client->acquireLock($this->name, 'owner', 60), BusyException::class);
+        self::assertTrue($this->client->lockInfo($this->name, 'owner')['owned']);
+        self::assertFalse($this->client->lockInfo($this->name, 'stranger')['owned']);
+        self::assertTrue($this->other->releaseLock($this->name, 'owner'));
+        self::assertFalse($this->other->forceReleaseLock($this->name));
+    }
+
+    public function testSemaphoreCountsWeights(): void
+    {
+        $acquire = fn (string $token, int $weight) => $this->client->acquireLock($this->name, $token, 60, slots: 3, weight: $weight);
+        $acquire('heavy', 2);
+        Thrown::by(static fn () => $acquire('second', 2), BusyException::class);
+        $acquire('light', 1);
+        self::assertCount(2, $this->client->lockInfo($this->name)['holders']);
     }
 }

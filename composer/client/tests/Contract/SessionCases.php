@@ -40,14 +40,13 @@ trait SessionCases
     public function testBusySessionReportsHolder(): void
     {
         $id = self::uniqueName('session');
-        $other = self::connectOtherClient();
         $token = Token::random();
-        $other->openSession($id, $token, script: '/srv/holder.php');
+        $this->other->openSession($id, $token, script: '/srv/holder.php');
         $readonly = $this->client->openSession($id, Token::random(), policy: 'readonly');
         self::assertFalse($readonly->isLocked);
         self::assertSame('/srv/holder.php', $readonly->holder['script']);
-        self::assertTrue($other->releaseSession($id, $token));
-        $other->openSession($id, $token);
+        self::assertTrue($this->other->releaseSession($id, $token));
+        $this->other->openSession($id, $token);
         Thrown::by(fn () => $this->client->openSession($id, Token::random()), BusyException::class);
     }
 
@@ -90,5 +89,26 @@ trait SessionCases
     public function testRejectsInvalidSessionId(): void
     {
         Thrown::by(fn () => $this->client->openSession('../etc/passwd'), RefusedException::class);
+    }
+
+    public function testSessionsAreListedAndEndedByLabel(): void
+    {
+        foreach (["$this->name-1", "$this->name-2"] as $id) {
+            $this->client->commitSession($id, $this->client->openSession($id)->fencingToken, 'data', 60, label: $this->name);
+        }
+        self::assertSame([4, 4], array_column($this->client->sessions(label: $this->name), 'size'));
+        self::assertSame(1, $this->client->call('session.end', ['label' => $this->name, 'except' => "$this->name-2"]));
+        self::assertSame([SessionHandle::of("$this->name-2")], array_column($this->client->sessions(label: $this->name), 'handle'));
+    }
+
+    public function testUnlockedWriteIsRejectedOnConflict(): void
+    {
+        $options = new SessionOptions(['lock_wait' => 0, 'lock_failure' => 'unlocked']);
+        $holder = new ManagedSession($this->other, $this->name, $options);
+        $latecomer = new ManagedSession($this->client, $this->name, $options);
+        $holder->open();
+        $latecomer->open();
+        $holder->commit('first');
+        self::assertSame('conflict', Thrown::by(static fn () => $latecomer->commit('second'), RefusedException::class)->getReason());
     }
 }

@@ -34,8 +34,9 @@ final class ChildProcess
             $send($callback($send));
         } catch (\Throwable $exception) {
             $send($exception::class . ': ' . $exception->getMessage());
+        } finally {
+            posix_kill((int) getmypid(), SIGKILL); // even if the parent is gone and send() throws
         }
-        posix_kill((int) getmypid(), SIGKILL);
         exit(1);
     }
 

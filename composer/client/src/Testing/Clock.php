@@ -1,0 +1,36 @@
+<?php
+
+declare(strict_types=1);
+
+namespace Coatcheck\Client\Testing;
+
+/**
+ * A monotonic clock that can skip ahead.
+ *
+ * @internal
+ */
+final class Clock
+{
+    private int $offsetMs = 0;
+
+    public function nowMs(): int
+    {
+        return intdiv(hrtime(true), 1_000_000) + $this->offsetMs;
+    }
+
+    public function advance(int $ms): void
+    {
+        $this->offsetMs += max(0, $ms);
+    }
+
+    /** Returns when a TTL that starts now ends; null if it is 0. */
+    public function expiryAfter(int $ttlMs): ?int
+    {
+        return $ttlMs > 0 ? $this->nowMs() + $ttlMs : null;
+    }
+
+    public function hasPassed(?int $atMs): bool
+    {
+        return $atMs !== null && $atMs <= $this->nowMs();
+    }
+}

@@ -1,0 +1,136 @@
+<?php
+
+declare(strict_types=1);
+
+namespace Coatcheck\Client\Testing;
+
+use Coatcheck\Client\Codec\Encoder;
+use Coatcheck\Client\Duration;
+use Coatcheck\Client\ExceptionFactory;
+use Coatcheck\Client\Transport\TransportInterface;
+use Coatcheck\Exception as CoatcheckException;
+use Coatcheck\InvalidArgumentException;
+use Coatcheck\TooLargeException;
+
+/**
+ * A fake daemon for unit tests: values, locks and sessions in the memory of this object.
+ *
+ *     $client = new Client(new InMemoryTransport());
+ *
+ * Clients that share an instance share its data and compete for its locks. A wait never sleeps; it
+ * advances the fake's clock instead.
+ */
+final class InMemoryTransport implements TransportInterface
+{
+    /** The daemon's default for limits.max_frame. */
+    private const MAX_REQUEST_BYTES = 16 * 1024 * 1024;
+
+    /** @var \WeakMap<self, true>|null */
+    private static ?\WeakMap $instances = null;
+
+    private readonly Clock $clock;
+    private readonly Values $values;
+    private readonly Locks $locks;
+    private readonly Sessions $sessions;
+
+    public function __construct()
+    {
+        $this->clock = new Clock();
+        $this->values = new Values($this->clock);
+        $this->locks = new Locks($this->clock);
+        $this->sessions = new Sessions($this->clock);
+        self::$instances ??= new \WeakMap();
+        self::$instances[$this] = true;
+    }
+
+    /**
+     * Moves the fake's clock forward, which expires values, leases and sessions.
+     *
+     * @throws InvalidArgumentException if $seconds is not positive
+     */
+    public function advanceTime(float $seconds): void
+    {
+        $this->clock->advance(Duration::ttlToMs($seconds, 'seconds'));
+    }
+
+    public function call(string $method, array $params = []): mixed
+    {
+        $size = strlen(Encoder::encode($params));
+        if ($size > self::MAX_REQUEST_BYTES) {
+            $message = "coatcheck at {$this->socket()}: $method: the request of $size bytes is too large";
+            throw ExceptionFactory::create(TooLargeException::class, $message, ['size' => $size, 'limit' => self::MAX_REQUEST_BYTES]);
+        }
+        try {
+            return $this->execute($method, array_filter($params, static fn (mixed $param) => $param !== null));
+        } catch (ErrorResponse $error) {
+            throw ExceptionFactory::fromResponse($this->socket(), $method, [$error->kind, $error->getMessage(), $error->details]);
+        }
+    }
+
+    public function pipeline(array $calls): array
+    {
+        return array_map(function (array $call): mixed {
+            try {
+                return $this->call($call[0], $call[1] ?? []);
+            } catch (CoatcheckException $exception) {
+                return $exception;
+            }
+        }, $calls);
+    }
+
+    public function socket(): string
+    {
+        return 'memory';
+    }
+
+    /** @internal Client::endRequest() for all fakes of this process */
+    public static function endRequest(): void
+    {
+        foreach (self::$instances ?? [] as $transport => $isRegistered) {
+            $transport->call('server.end_request', ['worker' => true]);
+        }
+    }
+
+    /** @param array<string, mixed> $params */
+    private function execute(string $method, array $params): mixed
+    {
+        return match (strstr($method, '.', true)) {
+            'kv' => $this->values->execute($method, $params),
+            'lock' => $this->locks->execute($method, $params),
+            'session' => $this->sessions->execute($method, $params),
+            default => $this->executeServerMethod($method, $params),
+        };
+    }
+
+    /** @param array<string, mixed> $params */
+    private function executeServerMethod(string $method, array $params): mixed
+    {
+        $limit = $params['limit'] ?? 1000;
+        return match ($method) {
+            'server.ping' => true,
+            'server.status' => [
+                'version' => 'fake',
+                'waiters' => 0,
+                'values' => $this->values->count(),
+                'locks' => count($this->listLocks()),
+                'sessions' => count($this->sessions->list([])),
+            ],
+            'server.locks' => array_slice($this->listLocks(), 0, $limit),
+            'server.sessions' => array_slice($this->sessions->list($params), 0, $limit),
+            'server.end_request' => $this->releaseBoundLocks(retainWorkerScoped: $params['worker'] ?? false),
+            default => throw ErrorResponse::unsupported(),
+        };
+    }
+
+    /** @return list<array<string, mixed>> */
+    private function listLocks(): array
+    {
+        return [...$this->locks->list('lock'), ...$this->sessions->locks->list('session')];
+    }
+
+    private function releaseBoundLocks(bool $retainWorkerScoped): void
+    {
+        $this->locks->releaseBound($retainWorkerScoped);
+        $this->sessions->locks->releaseBound($retainWorkerScoped);
+    }
+}

@@ -12,6 +12,7 @@ final class ThrowsTagsTest extends TestCase
     /** Public methods that do not throw. All others must document their exceptions. */
     private const NON_THROWING = [
         'Arguments' => ['toKey', 'toToken', 'toName', 'toTtlSeconds', 'toTtlParams', 'toLeaseSeconds', 'toWaitSeconds'],
+        'AboutSection' => ['__construct', '__invoke'],
         'AtomicRateLimiter' => ['__construct', 'replaceDefault'],
         'ClientRegistry' => ['__construct'],
         'CoatcheckLock' => ['__construct', 'redactName'],

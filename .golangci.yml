@@ -3,7 +3,7 @@ version: "2"
 
 run:
   timeout: 20m
-  build-tags: [kubernetes, realapps, release]
+  build-tags: [frankenphp, kubernetes, realapps, release]
 
 issues:
   max-issues-per-linter: 0

@@ -35,12 +35,23 @@ const (
 
 func (h handler) isControl() bool { return h == fileHandler || h == redisHandler }
 
+// server is a way of running PHP.
+type server struct {
+	name  string
+	start func(*site) *host
+}
+
+var (
+	phpFPM             = &server{name: "php-fpm", start: startFPMHost}
+	longRunningWorkers = &server{name: "workers", start: startWorkerHost}
+)
+
 // deploymentConfig holds the options for startDeployment.
 type deploymentConfig struct {
-	app         application
-	handler     handler
-	agents      bool // use two agents of a cluster instead of a standalone daemon
-	longRunning bool // use long-running workers instead of php-fpm
+	app     application
+	handler handler
+	agents  bool // use two agents of a cluster instead of a standalone daemon
+	server  *server
 }
 
 func (c deploymentConfig) String() string {
@@ -48,8 +59,8 @@ func (c deploymentConfig) String() string {
 	if c.agents {
 		name += "+agents"
 	}
-	if c.longRunning {
-		name += "+workers"
+	if c.server != phpFPM {
+		name += "+" + c.server.name
 	}
 	return name
 }
@@ -64,14 +75,14 @@ func listDeployments() (configs []deploymentConfig) {
 		}
 		for _, h := range handlers {
 			for _, agents := range []bool{false, true} {
-				for _, longRunning := range []bool{false, true} {
-					if agents && h.isControl() || longRunning && app.isPlainPHP() {
+				for _, srv := range []*server{phpFPM, longRunningWorkers} {
+					if agents && h.isControl() || srv == longRunningWorkers && app.isPlainPHP() {
 						continue
 					}
 					if agents && testing.Short() && h != extensionHandler {
 						continue
 					}
-					configs = append(configs, deploymentConfig{app: app, handler: h, agents: agents, longRunning: longRunning})
+					configs = append(configs, deploymentConfig{app: app, handler: h, agents: agents, server: srv})
 				}
 			}
 		}
@@ -85,13 +96,13 @@ type deployment struct {
 	hosts []*host
 }
 
-// host is a site that php-fpm or long-running workers serve. The daemon of a control is never
-// started, so a control cannot depend on it.
+// host is a site that a server runs. The daemon of a control is never started, so
+// a control cannot depend on it.
 type host struct {
 	*site
 	url       string
 	transport http.RoundTripper
-	workers   *workerPool // nil with php-fpm
+	pids      func(testing.TB) []int // lists the processes that run PHP
 }
 
 // maxOverlap is the largest number of requests that a scenario runs concurrently.
@@ -135,18 +146,19 @@ func startDeployment(t *testing.T, cfg deploymentConfig, cluster *harness.Cluste
 		s := &site{Daemon: daemon, t: t, config: template, app: dir}
 		// The frameworks use the stream transport on the first host, and the extension on the second.
 		s.config.extension = cfg.handler == extensionHandler || cfg.handler == packageHandler && i == 1
-		d.hosts = append(d.hosts, startHost(s, cfg.longRunning))
+		d.hosts = append(d.hosts, cfg.server.start(s))
 	}
 	return d
 }
 
-func startHost(s *site, longRunning bool) *host {
-	if longRunning {
-		workers := newWorkerPool(s)
-		return &host{site: s, url: "http://localhost", transport: workers, workers: workers}
-	}
+func startFPMHost(s *site) *host {
 	s.startPool(s.Dir)
-	return &host{site: s, url: s.pool.Web.URL, transport: &http.Transport{MaxIdleConnsPerHost: maxOverlap}}
+	return &host{site: s, url: s.pool.Web.URL, transport: &http.Transport{MaxIdleConnsPerHost: maxOverlap}, pids: s.pool.Children}
+}
+
+func startWorkerHost(s *site) *host {
+	workers := newWorkerPool(s)
+	return &host{site: s, url: "http://localhost", transport: workers, pids: workers.pids}
 }
 
 // countWaiters returns the number of requests that are blocked on a session lock.
@@ -162,15 +174,9 @@ func (d *deployment) countWaiters(t *testing.T) (count int) {
 }
 
 func (h *host) countFileLockWaiters(t *testing.T) (count int) {
-	var pids []int
-	if h.workers != nil {
-		pids = h.workers.pids()
-	} else {
-		pids = h.pool.Children(t)
-	}
-	waiters := harness.FileLockWaiters(t)
-	for _, pid := range pids {
-		if slices.Contains(waiters, pid) {
+	pids := h.pids(t)
+	for _, waiter := range harness.FileLockWaiters(t) {
+		if slices.Contains(pids, waiter) {
 			count++
 		}
 	}

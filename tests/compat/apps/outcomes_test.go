@@ -15,6 +15,7 @@ type scenario struct {
 	script       script
 	orders       []order // the script runs once for each, if it has responses to reorder
 	plainPHPOnly bool
+	killsProcess bool
 
 	// want is the outcome with coatcheck, and with every control that locks sessions. wantIn
 	// replaces it where an application's own behavior leads to another.
@@ -76,16 +77,16 @@ var scenarios = []scenario{
 	{name: "lost logout-unset", script: loseResponse("logout-unset"), want: noSession},
 
 	// Killed workers.
-	{name: "killed after logout-unset", script: killWorker("logout-unset"), want: noSession},
-	{name: "killed after logout-invalidate", script: killWorker("logout-invalidate"), want: noSession},
-	{name: "killed after logout-destroy", script: killWorker("logout-destroy"), plainPHPOnly: true, want: noSession},
+	{name: "killed after logout-unset", script: killWorker("logout-unset"), killsProcess: true, want: noSession},
+	{name: "killed after logout-invalidate", script: killWorker("logout-invalidate"), killsProcess: true, want: noSession},
+	{name: "killed after logout-destroy", script: killWorker("logout-destroy"), killsProcess: true, plainPHPOnly: true, want: noSession},
 	{
 		// The frameworks write the session before they respond.
-		name: "killed after the response to logout-unset", script: alone("logout-unset then crash"),
+		name: "killed after the response to logout-unset", script: alone("logout-unset then crash"), killsProcess: true,
 		plainPHPOnly: true, want: noSession + "; old cookie: " + noSession,
 	},
-	{name: "killed after rotate", script: killWorker("rotate"), want: noSession},
-	{name: "killed after rotate-keep", script: killWorker("rotate-keep"), want: loggedIn},
+	{name: "killed after rotate", script: killWorker("rotate"), killsProcess: true, want: noSession},
+	{name: "killed after rotate-keep", script: killWorker("rotate-keep"), killsProcess: true, want: loggedIn},
 
 	// Two requests that both regenerate.
 	{name: "double login", script: overlap("login", "login"), orders: anyDelivery, want: loggedIn},

@@ -102,6 +102,15 @@ func (s *site) ini() []string {
 	return append(ini, s.config.ini...)
 }
 
+// environment returns the environment of a process that runs the application.
+func (s *site) environment() []string {
+	env := append(harness.Environment(), "COATCHECK_SOCKET="+s.Socket())
+	for name, value := range s.config.env {
+		env = append(env, name+"="+value)
+	}
+	return env
+}
+
 // browser is an HTTP client with its own cookie jar. It is safe for concurrent use.
 type browser struct {
 	s      *site

@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"testing"
 	"time"
 
 	"github.com/coatcheck/coatcheck/tests/internal/harness"
@@ -80,7 +81,7 @@ func (p *workerPool) RoundTrip(request *http.Request) (*http.Response, error) {
 	return response, nil
 }
 
-func (p *workerPool) pids() (pids []int) {
+func (p *workerPool) pids(testing.TB) (pids []int) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for _, w := range p.workers {
@@ -120,10 +121,7 @@ func (p *workerPool) startWorker() (*worker, error) {
 		args = append(args, "-d", directive)
 	}
 	cmd := exec.Command("php", append(args, filepath.Join(p.site.app, "worker.php"))...)
-	cmd.Env = append(harness.Environment(), "WORKER_SOCKET="+socket, "COATCHECK_SOCKET="+p.site.Socket())
-	for name, value := range p.site.config.env {
-		cmd.Env = append(cmd.Env, name+"="+value)
-	}
+	cmd.Env = append(p.site.environment(), "WORKER_SOCKET="+socket)
 	if err := listener.SetDeadline(time.Now().Add(harness.Timeout)); err != nil {
 		return nil, err
 	}

@@ -15,7 +15,7 @@
 // daemon crash fails the test.
 //
 // COATCHECK_TEST_RACE=1 builds the daemon with the race detector. MODULES_DIR selects another build
-// of the extension.
+// of the extension, and COATCHECK_TEST_DAEMON a daemon that is already built.
 package harness
 
 import (
@@ -93,6 +93,10 @@ func copyExtension() error {
 
 // buildDaemon uses the compiler flags of `make build` in order to share its build cache.
 func buildDaemon() error {
+	if built := os.Getenv("COATCHECK_TEST_DAEMON"); built != "" {
+		Binary = built
+		return nil
+	}
 	args, cgo := []string{"build", "-trimpath", "-ldflags=-s", "-o", Binary}, "CGO_ENABLED=0"
 	if os.Getenv("COATCHECK_TEST_RACE") != "" {
 		args = append(args, "-race")

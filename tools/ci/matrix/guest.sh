@@ -3,9 +3,9 @@
 #
 #   tools/ci/matrix/guest.sh PROGRAMS SUITE...
 #
-# PROGRAMS is the path of PHP's programs, with %s in place of their names. A suite is phpt or a
-# package under composer/. Exits with status 1 if any suite fails or runs no test, and writes two
-# tab-separated files:
+# PROGRAMS is the path of PHP's programs, with %s in place of their names. A suite is phpt,
+# frankenphp or a package under composer/. Exits with status 1 if any suite fails or runs no test,
+# and writes two tab-separated files:
 #
 #   versions    PHP, Laravel, Symfony, WordPress, PHPUnit; `-` if no suite uses it
 #   results     for each suite and mode: suite, mode, result, tests run, tests skipped, seconds
@@ -80,10 +80,24 @@ run_phpt() {
     [[ $result == passed ]]
 }
 
-read -ra packages <<<"${suites// phpt / }"
+# run_frankenphp runs the programs that run.sh has built.
+run_frankenphp() {
+    local start=$SECONDS log=/tmp/frankenphp.log result=passed ran
+    printf -- '--- frankenphp\n'
+    PATH=$PWD/bin:$PATH COATCHECK_TEST_DAEMON=$PWD/bin/coatcheck \
+        bin/apps.test -test.v -test.run FrankenPHP >"$log" 2>&1 || result=FAILED
+    ran=$(grep -cE -- '--- (PASS|FAIL)' "$log")
+    ((ran > 0)) || result=FAILED
+    [[ $result == passed ]] || grep -vE -- '--- PASS|^=== (RUN|PAUSE|CONT)' "$log"
+    append_row results frankenphp both "$result" "$ran" "$(grep -c -- '--- SKIP' "$log")" $((SECONDS - start))
+    [[ $result == passed ]]
+}
+
+package_suites=${suites/ phpt / }
+read -ra packages <<<"${package_suites/ frankenphp / }"
 select_php
-append_row versions "$(php -r 'echo PHP_VERSION;')" "$(print_version php-laravel-framework laravel)" \
-    "$(print_version php-symfony-cache symfony)" "$(print_version wordpress wordpress)" \
+append_row versions "$(php -r 'echo PHP_VERSION;')" "$(print_version php-laravel-framework laravel frankenphp)" \
+    "$(print_version php-symfony-cache symfony frankenphp)" "$(print_version wordpress wordpress)" \
     "$(print_version phpunit "${packages[@]}")"
 
 phpext-shim/build.sh --enable-coatcheck-werror || {
@@ -94,4 +108,5 @@ phpext-shim/build.sh --enable-coatcheck-werror || {
 failed=0
 [[ $suites != *' phpt '* ]] || run_phpt || failed=1
 ((${#packages[@]} == 0)) || COATCHECK_TEST_RESULTS=$PWD/results tests/compat/packages/run.sh "${packages[@]}" || failed=1
+[[ $suites != *' frankenphp '* ]] || run_frankenphp || failed=1
 exit "$failed"

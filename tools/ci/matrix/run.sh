@@ -13,18 +13,20 @@
 set -euo pipefail
 cd "$(dirname "$0")/../../.."
 
-readonly SUITES='phpt client session-handler laravel symfony wordpress'
+readonly COMMON_SUITES='phpt client session-handler laravel symfony wordpress'
+readonly SUITES="$COMMON_SUITES frankenphp"
 
 # Columns: name, chroot, path of PHP's programs (%s is php, phpize, ...), PHP extensions that are
 # not packaged for that PHP, suites. Every suite runs on every PHP version and with every framework
 # version, but is not repeated for a second build of the same PHP version unless it is cheap.
 readonly ENVIRONMENTS="
-conda-8.1         bookworm      /opt/php-8.1/bin/%s  pcntl,redis,zlib          $SUITES
-trixie            trixie        /usr/bin/%s          -                         $SUITES
+conda-8.1         bookworm      /opt/php-8.1/bin/%s  pcntl,redis,zlib          $COMMON_SUITES
+trixie            trixie        /usr/bin/%s          -                         $COMMON_SUITES
+zts               trixie        /opt/php-zts/bin/%s  redis                     phpt client frankenphp
 sid               sid           /usr/bin/%s          -                         phpt laravel symfony wordpress
 conda-8.5         experimental  /opt/php-8.5/bin/%s  redis                     phpt client session-handler
 experimental-8.5  experimental  /usr/bin/%s8.5       redis                     phpt laravel symfony wordpress
-experimental-8.6  experimental  /usr/bin/%s8.6       redis                     $SUITES
+experimental-8.6  experimental  /usr/bin/%s8.6       redis                     $COMMON_SUITES
 "
 
 readonly SYMFONY_PACKAGES='php-symfony-cache php-symfony-console php-symfony-framework-bundle
@@ -37,10 +39,11 @@ readonly COMMON_PACKAGES="autoconf gcc libc6-dev make strace composer phpunit
     php-cache-integration-tests php-psr-simple-cache php-laravel-framework $SYMFONY_PACKAGES
     wordpress php mini-httpd php-cgi"
 readonly PHP_PACKAGES='php-dev php-mbstring php-redis php-xml redis-server'
+readonly ZTS_BUILD_PACKAGES='libxml2-dev pkgconf xz-utils zlib1g-dev'
 
 declare -rA PACKAGES=(
     [bookworm]="$COMMON_PACKAGES $(echo php-symfony-polyfill-{intl-grapheme,intl-normalizer,mbstring})"
-    [trixie]="$COMMON_PACKAGES $PHP_PACKAGES"
+    [trixie]="$COMMON_PACKAGES $PHP_PACKAGES $ZTS_BUILD_PACKAGES"
     [sid]="$COMMON_PACKAGES $PHP_PACKAGES"
     [experimental]="$SYMFONY_PACKAGES $(echo php8.{5,6}-{cgi,cli,dev,mbstring,xml})"
 )
@@ -143,6 +146,24 @@ prepare_conda_php() {
     printf 'include_path = .:/usr/share/php\n' >"$directory/lib/php.ini"
 }
 
+# prepare_zts_php ROOT PREFIX builds thread-safe PHP.
+prepare_zts_php() {
+    [[ ! -f $cache/$1$2/lib/php.ini ]] || return 0
+    log "$1: building thread-safe PHP (this takes a few minutes)"
+    run_in_chroot "$1" "$PWD/tools/ci/matrix" host /coatcheck/build-zts.sh "$2" >"$work/zts.log" 2>&1 ||
+        die "cannot build thread-safe PHP: $(tail -n 20 "$work/zts.log")"
+}
+
+# build_frankenphp_suite ROOT PREFIX DIRECTORY builds the server, for the PHP in PREFIX, and its tests.
+build_frankenphp_suite() {
+    local root=$cache/$1 includes
+    includes=$(printf -- "-I$root$2/include/php/%s " . main TSRM Zend ext)
+    CGO_ENABLED=1 CGO_CFLAGS="--sysroot=$root $includes" \
+        CGO_LDFLAGS="--sysroot=$root -L$root$2/lib -Wl,-rpath,$2/lib,--allow-shlib-undefined" \
+        go build -C tools/ci/matrix/frankenphp -tags nomercure,nowatcher -o "$3/bin/frankenphp"
+    CGO_ENABLED=0 go test -c -trimpath -tags frankenphp -o "$3/bin/apps.test" ./tests/compat/apps
+}
+
 # copy_checkout DIRECTORY copies the daemon binary and all files that git does not ignore.
 copy_checkout() {
     mkdir -p "$1/bin"
@@ -176,11 +197,16 @@ main() {
     list_jobs >"$work/jobs"
 
     local name root programs unavailable suites failed=''
-    while read -r -u 3 name root programs _; do
+    while read -r -u 3 name root programs _ suites; do
         flock 9 # concurrent runs share the cache
         prepare_chroot "$root"
         [[ $name != conda-* ]] || prepare_conda_php "$root" "${programs%/bin/*}"
+        [[ $name != zts ]] || prepare_zts_php "$root" "${programs%/bin/*}"
         copy_checkout "$work/$name"
+        if contains "$suites" frankenphp; then
+            [[ $name == zts ]] || die 'the frankenphp suite runs only in the zts environment'
+            build_frankenphp_suite "$root" "${programs%/bin/*}" "$work/$name"
+        fi
     done 3<"$work/jobs" 9>"$cache/lock"
 
     while read -r name root programs unavailable suites; do

@@ -12,6 +12,7 @@ use Illuminate\Queue\QueueManager;
 use Illuminate\Queue\SyncQueue;
 use Illuminate\Queue\Worker;
 use Illuminate\Queue\WorkerOptions;
+use PHPUnit\Framework\Attributes\DataProvider;
 
 final class WorkerHooksTest extends LaravelTestCase
 {
@@ -53,15 +54,51 @@ final class WorkerHooksTest extends LaravelTestCase
         self::assertTrue($lock->isHeld());
     }
 
-    /** Debian does not package Octane, so the events are dispatched by name. */
-    public function testOctaneEventsReleaseLocks(): void
+    /**
+     * Debian does not package Octane. These are the events that Octane 2.3 was seen to dispatch on
+     * FrankenPHP, RoadRunner and Swoole. Only Swoole has tasks and ticks.
+     *
+     * @return array<string, array{list<string>, string}> an operation's earlier events, and its last
+     */
+    public static function octaneOperations(): array
+    {
+        return [
+            'request, even if its controller throws' => [['RequestReceived', 'RequestHandled'], 'RequestTerminated'],
+            'stream or termination throws' => [['RequestReceived', 'RequestHandled'], 'WorkerErrorOccurred'],
+            'task' => [['TaskReceived'], 'TaskTerminated'],
+            'task throws' => [['TaskReceived'], 'WorkerErrorOccurred'],
+            'tick' => [['TickReceived'], 'TickTerminated'],
+        ];
+    }
+
+    /**
+     * A streamed response runs after RequestHandled, and may still need its locks.
+     *
+     * @param list<string> $earlierEvents
+     *
+     * @dataProvider octaneOperations
+     */
+    #[DataProvider('octaneOperations')]
+    public function testOnlyLastOctaneEventReleasesLocks(array $earlierEvents, string $lastEvent): void
     {
         $lock = $this->client()->lock($this->prefix);
-        foreach (['RequestTerminated', 'TaskTerminated', 'TickTerminated', 'WorkerErrorOccurred'] as $event) {
-            $lock->acquire();
-            $this->app->make('events')->dispatch("Laravel\\Octane\\Events\\$event");
-            self::assertFalse($lock->isHeld(), $event);
+        $lock->acquire();
+        $cacheLock = $this->store()->lock('cache');
+        $cacheLock->get();
+
+        foreach ($earlierEvents as $event) {
+            $this->dispatchOctaneEvent($event);
+            self::assertTrue($lock->isHeld(), $event);
         }
+        $this->dispatchOctaneEvent($lastEvent);
+
+        self::assertFalse($lock->isHeld());
+        self::assertTrue($cacheLock->release());
+    }
+
+    private function dispatchOctaneEvent(string $name): void
+    {
+        $this->app->make('events')->dispatch("Laravel\\Octane\\Events\\$name");
     }
 
     private function processJob(callable $handle): void

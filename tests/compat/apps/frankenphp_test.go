@@ -148,7 +148,7 @@ func TestFrankenPHP_OtherThreadsDoNotReleaseLock(t *testing.T) {
 		finishHolder := s.pause("", "countUnderLock")
 		for range 2 * threadCount {
 			s.expect(s.get("", "tryLock"), "busy")
-			s.expect(s.get("", "read&end=exit"), "exited")
+			s.expect(s.get("", "increment&end=exit"), "exited")
 		}
 		s.expect(finishHolder(), "1")
 	})
@@ -165,11 +165,11 @@ func TestFrankenPHP_LargeValuesStayIntact(t *testing.T) {
 func TestFrankenPHP_NearCacheIsCurrentInEveryThread(t *testing.T) {
 	forEachThreadedSite(t, []handler{extensionHandler}, func(_ *testing.T, s *threadedSite) {
 		for range 3 {
-			s.expectInEveryThread("read", s.get("", "increment")+" near cache")
+			s.expectInEveryThread("readUntilCached", s.get("", "increment"))
 		}
 		s.Kill()
 		s.Start()
-		s.expectInEveryThread("read", s.get("", "increment")+" near cache")
+		s.expectInEveryThread("readUntilCached", s.get("", "increment"))
 	})
 }
 

@@ -2,7 +2,8 @@
 
 /**
  * Serves many requests from one process. It repeats the calls of Laravel Octane's Worker and
- * ApplicationGateway, and of the default listeners for the services that this application has.
+ * ApplicationGateway, and of the default listeners for the services that this application has. The
+ * events and their order were recorded from Octane 2.3 on FrankenPHP, RoadRunner and Swoole.
  */
 
 declare(strict_types=1);
@@ -70,8 +71,8 @@ while (($received = $connection->receive()) !== null) {
     $connection->respond($response);
 
     $sandbox->make(Kernel::class)->terminate($request, $response);
-    $app->forgetScopedInstances();
     $dispatch($sandbox, 'RequestTerminated', $context + ['response' => $response]);
+    $app->forgetScopedInstances(); // Octane's own listeners are on an interface, so they run last
     $sandbox->flush();
     $activate($app);
 

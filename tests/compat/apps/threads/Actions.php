@@ -60,29 +60,27 @@ final class Actions
 
     public static function increment(): int
     {
-        return self::connect()->incr('shared');
+        $n = self::connect()->incr('shared');
+        self::interrupt();
+        return $n;
     }
 
-    /** Reads the value that increment() writes, twice, and says where the second read came from. */
-    public static function read(): string
+    /** Reads the value of increment() until the near cache serves it, and lists the distinct results. */
+    public static function readUntilCached(): string
     {
         $client = self::connect();
-        $value = $client->get('shared');
-        $hits = self::countNearCacheHits();
-        $client->get('shared');
-        $source = self::countNearCacheHits() > $hits ? 'near cache' : 'socket';
+        $hits = coatcheck_near_cache_hits();
+        $values = [];
+        do {
+            $values[] = $client->get('shared');
+        } while (coatcheck_near_cache_hits() === $hits);
         self::interrupt();
-        return "$value $source";
+        return implode(' ', array_unique($values));
     }
 
     private static function connect(): Client
     {
         return Client::connect(getenv('COATCHECK_SOCKET'));
-    }
-
-    private static function countNearCacheHits(): int
-    {
-        return extension_loaded('coatcheck') ? coatcheck_near_cache_hits() : 0;
     }
 
     /** Raises a warning if another thread is in the same critical section. */

@@ -64,10 +64,9 @@ final class FaultInjectionTest extends TestCase
             'string response ID' => FakeServer::encodeFrame("\x94\x01\xa1x\xc0\xc0"),
             'malformed error' => FakeServer::encodeFrame("\x94\x01\xce{id}\xa4oops\xc0"),
             'zero response ID' => FakeServer::encodeResponse(0, null),
+            'integer overflow' => "\0\0\0\x11\x94\x01\xce{id}\xc0\xcf" . str_repeat("\xff", 8),
         ];
         return array_map(static fn (string $payload) => [$payload], $malformedResponses);
-        $integer = "\xcf" . str_repeat("\xff", 8);
-        yield 'integer overflow' => ['plain', "\0\0\0\x11\x94\x01\xce{id}\xc0$integer"];
     }
 
     public function testReassemblesFragmentedResponse(): void

@@ -173,6 +173,7 @@ final class ProviderTest extends LaravelTestCase
             self::markTestSkipped('Laravel 9.21 added the command.');
         }
         $about = static function (Application $app): array {
+            $app->instance('env', 'testing');
             $app->instance(MaintenanceMode::class, new FileBasedMaintenanceMode());
             $app->make('config')->set(['app.url' => 'http://shop', 'view.compiled' => '/nonexistent']);
             $command = new AboutCommand(new Composer(new Filesystem()));

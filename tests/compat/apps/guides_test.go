@@ -17,7 +17,7 @@ func TestLaravelGuide_RemovingRedisLosesNoJob(t *testing.T) {
 	t.Parallel()
 	app, stopRedis := installQueueApp(t, "laravel")
 	commands := readCodeBlocks(t, "laravel.md", removalHeading, "sh", 3)
-	runShell(t, app, "php artisan shop:order first")
+	runShell(t, app, "php artisan queue:failed-table; php artisan shop:order first; php artisan shop:order retried")
 
 	runShell(t, app, commands[0])
 	env := filepath.Join(app, ".env")
@@ -28,9 +28,12 @@ func TestLaravelGuide_RemovingRedisLosesNoJob(t *testing.T) {
 		t.Errorf("the Redis queue is not empty:\n%s", sizes)
 	}
 
+	runShell(t, app, `php artisan shop:sql "`+readCodeBlocks(t, "laravel.md", removalHeading, "sql", 1)[0]+`"`)
+
 	stopRedis()
-	runShell(t, app, "php artisan shop:order third; php artisan queue:work --stop-when-empty")
-	wantShipped(t, app, "first second third")
+	writeFile(t, filepath.Join(app, "var/restocked"), "")
+	runShell(t, app, "php artisan shop:order third; php artisan queue:retry all; php artisan queue:work --stop-when-empty")
+	wantShipped(t, app, "first second third retried")
 }
 
 func TestSymfonyGuide_RemovingRedisLosesNoMessage(t *testing.T) {

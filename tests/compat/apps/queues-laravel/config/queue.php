@@ -8,4 +8,5 @@ return [
         'database' => ['driver' => 'database', 'table' => 'jobs', 'queue' => 'default'],
         'redis' => ['driver' => 'redis', 'queue' => 'default'],
     ],
+    'failed' => ['driver' => 'database-uuids', 'database' => 'sqlite', 'table' => 'failed_jobs'],
 ];

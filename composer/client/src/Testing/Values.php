@@ -53,7 +53,7 @@ final class Values
             'kv.exists' => count(array_filter($keys, fn (string $key) => $this->get($bucket, $key) !== null)),
             'kv.strlen' => strlen($current ?? ''),
             'kv.scan' => [0, $this->listKeys($bucket, $params['starts_with'] ?? '')],
-            'kv.flush' => $this->flush($bucket),
+            'kv.flush' => $this->flush($bucket, $params['by_prefix'] ?? false),
             'kv.wait' => $this->wait($bucket, $key, $params['version'] ?? 0, $params['timeout_ms'] ?? 0),
             default => throw ErrorResponse::unsupported(),
         };
@@ -195,9 +195,13 @@ final class Values
         return array_values(array_filter($keys, $matches));
     }
 
-    private function flush(string $bucket): bool
+    private function flush(string $bucket, bool $byPrefix): bool
     {
-        unset($this->entries[$bucket]);
+        foreach ($this->listBuckets() as $name) {
+            if ($byPrefix ? str_starts_with($name, $bucket) : $name === $bucket) {
+                unset($this->entries[$name]);
+            }
+        }
         $this->missingVersion = ++$this->version;
         return true;
     }

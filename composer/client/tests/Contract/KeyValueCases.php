@@ -250,6 +250,19 @@ trait KeyValueCases
         self::assertSame('outside', $this->client->get('key'));
     }
 
+    public function testFlushByPrefixSparesOtherBuckets(): void
+    {
+        $buckets = array_map($this->client->bucket(...), ['site:', 'site:posts', 'site2:posts']);
+        $read = static fn () => array_map(static fn ($bucket) => $bucket->get('key'), $buckets);
+        foreach ($buckets as $bucket) {
+            $bucket->set('key', 'value');
+        }
+        self::assertTrue($this->client->call('kv.flush', ['bucket' => 'site:']));
+        self::assertSame([null, 'value', 'value'], $read());
+        self::assertTrue($this->client->call('kv.flush', ['bucket' => 'site:', 'by_prefix' => true]));
+        self::assertSame([null, null, 'value'], $read());
+    }
+
     public function testWaitReturnsAfterWrite(): void
     {
         $this->client->set('key', 'old');

@@ -15,9 +15,6 @@
     if (!defined('ABSPATH') || function_exists('wp_cache_init')) {
         return;
     }
-    // Written by `wp coatcheck enable` or the settings page. COATCHECK_PREFIX takes precedence.
-    defined('COATCHECK_DROP_IN_PREFIX') || define('COATCHECK_DROP_IN_PREFIX', '');
-
     $plugins = defined('WP_PLUGIN_DIR') ? WP_PLUGIN_DIR : WP_CONTENT_DIR . '/plugins';
     $directory = defined('COATCHECK_WORDPRESS_DIR') ? COATCHECK_WORDPRESS_DIR : $plugins . '/coatcheck';
     if (PHP_VERSION_ID < 80100) {

@@ -11,9 +11,6 @@ final class DropIn
 {
     private const HEADER = 'Plugin Name: coatcheck object cache (drop-in)';
 
-    /** Matches the value in the drop-in's definition of its prefix. */
-    private const PREFIX_PATTERN = "/(?<=define\\('COATCHECK_DROP_IN_PREFIX', ')[0-9a-f]*/";
-
     /**
      * @param string $source path of the bundled drop-in
      * @param string $target path from which WordPress loads it
@@ -29,7 +26,7 @@ final class DropIn
         return match (true) {
             $content === '' => 'disabled',
             !str_contains($content, self::HEADER) => 'foreign',
-            $content === $this->render($this->prefix()) => 'enabled',
+            $content === file_get_contents($this->source) => 'enabled',
             default => 'outdated',
         };
     }
@@ -40,21 +37,11 @@ final class DropIn
         return preg_match('/Plugin Name:(.*)/i', $this->content(), $match) === 1 ? trim($match[1]) : 'another plugin';
     }
 
-    /** Returns the prefix in the installed drop-in, or an empty string if there is none. */
-    public function prefix(): string
-    {
-        return preg_match(self::PREFIX_PATTERN, $this->content(), $match) === 1 ? $match[0] : '';
-    }
-
-    /**
-     * @param string $prefix hexadecimal digits
-     *
-     * @throws \RuntimeException if the file is not writable or belongs to another plugin
-     */
-    public function install(string $prefix): void
+    /** @throws \RuntimeException if the file is not writable or belongs to another plugin */
+    public function install(): void
     {
         $this->assertNotForeign();
-        $content = $this->render($prefix);
+        $content = (string) file_get_contents($this->source);
         $temporary = "$this->target." . bin2hex(random_bytes(4));
         if (@file_put_contents($temporary, $content) !== strlen($content) || !@rename($temporary, $this->target)) {
             @unlink($temporary);
@@ -74,11 +61,6 @@ final class DropIn
             throw new \RuntimeException("Cannot remove $this->target. Delete it manually.");
         }
         $this->invalidateOpcache();
-    }
-
-    private function render(string $prefix): string
-    {
-        return (string) preg_replace(self::PREFIX_PATTERN, $prefix, (string) file_get_contents($this->source));
     }
 
     public function assertNotForeign(): void

@@ -12,14 +12,11 @@ use Coatcheck\ExceptionInterface;
  */
 final class Installation
 {
-    /** The row of the main options table from which all hosts and releases get the same prefix. */
-    private const PREFIX_OPTION = 'coatcheck_prefix';
-
-    private const NO_PREFIX = 'coatcheck: the object cache has no prefix; run "wp coatcheck enable", '
-        . 'or define COATCHECK_PREFIX in wp-config.php';
+    /** Holds the site address for each default prefix. No installation's flush covers it. */
+    private const OWNERS_BUCKET = 'wordpress:owners';
 
     public function __construct(
-        private Settings $settings,
+        private readonly Settings $settings,
         private readonly DropIn $dropIn,
     ) {
     }
@@ -38,21 +35,13 @@ final class Installation
     }
 
     /**
-     * Tells the drop-in whether to replace the core cache. The commands that repair an installation
-     * have to load WordPress without it. Any other request fails if there is no prefix, because it
-     * would miss the cache that the site's other hosts use.
+     * Tells the drop-in whether to replace the core cache. `wp coatcheck disable` has to load
+     * WordPress without the daemon.
      */
     public static function shouldLoadCache(): bool
     {
         $command = defined('WP_CLI') && constant('WP_CLI') ? array_slice(\WP_CLI::get_runner()->arguments, 0, 2) : [];
-        if (self::isDisabled() || $command === ['coatcheck', 'disable']) {
-            return false;
-        }
-        $hasPrefix = Settings::fromEnvironment()->prefix !== '';
-        if (!$hasPrefix && $command !== ['coatcheck', 'enable']) {
-            ErrorPage::show(self::NO_PREFIX);
-        }
-        return $hasPrefix;
+        return !self::isDisabled() && $command !== ['coatcheck', 'disable'];
     }
 
     /** Checks the COATCHECK_DISABLED constant. */
@@ -91,13 +80,14 @@ final class Installation
      * Runs an administrative action.
      *
      * @param string $action "enable", "disable", "flush" or "test"
+     * @param bool $force whether "enable" takes over a default prefix that another address uses
      * @return array{bool, string} a success flag and a message for the user
      */
-    public function run(string $action): array
+    public function run(string $action, bool $force = false): array
     {
         try {
             return [true, match ($action) {
-                'enable' => $this->enable(),
+                'enable' => $this->enable($force),
                 'disable' => $this->disable(),
                 'flush' => $this->flush(),
                 'test' => $this->testConnection(),
@@ -126,41 +116,57 @@ final class Installation
             'Values' => sprintf('%d (all applications on this socket)', $daemon['values']),
             'Memory' => sprintf('%.1f MiB', $daemon['memory'] / 2 ** 20) . $limit,
             'Evicted' => (string) $daemon['evicted'],
-            'Prefix' => $this->settings->prefix === '' ? 'none' : "{$this->settings->prefix} (buckets {$this->settings->bucketPrefix}*)",
+            'Prefix' => "{$this->settings->prefix} (buckets {$this->settings->bucketPrefix}*)",
         ];
     }
 
     /** Flushes a cache that was not in use first, because its entries may be stale. */
-    private function enable(): string
+    private function enable(bool $force): string
     {
         $this->assertCanModifyFiles();
         $this->dropIn->assertNotForeign();
-        $wasInUse = $this->state() !== 'disabled' && $this->settings->prefix !== '';
-        $prefix = $this->dropIn->prefix() ?: self::loadOrCreatePrefix();
-        if ($this->settings->prefix === '') {
-            $this->settings = new Settings($this->settings->dsn, Settings::qualifyPrefix($prefix));
+        if ($this->settings->prefix === Settings::defaultPrefix()) {
+            $this->claimPrefix($force);
         }
-        if (!$wasInUse) {
+        if ($this->state() === 'disabled') {
             $this->flush();
         }
-        $this->dropIn->install($prefix);
+        $this->dropIn->install();
         return 'The object cache is enabled.';
     }
 
-    /** Bypasses the options API, whose add_option() overwrites the row of a concurrent call. */
-    private static function loadOrCreatePrefix(): string
+    /**
+     * Keeps sites on different database servers from sharing a default prefix. The address is not
+     * part of the prefix, because hosts enabled before and after it changes would not share a cache.
+     */
+    private function claimPrefix(bool $force): void
     {
-        $wpdb = $GLOBALS['wpdb'];
-        $table = "`{$wpdb->base_prefix}options`";
-        $insert = "INSERT IGNORE INTO $table (option_name, option_value, autoload) VALUES (%s, %s, 'no')";
-        $wpdb->query($wpdb->prepare($insert, self::PREFIX_OPTION, bin2hex(random_bytes(8))));
-        $prefix = (string) $wpdb->get_var($wpdb->prepare("SELECT option_value FROM $table WHERE option_name = %s", self::PREFIX_OPTION));
-        if (preg_match('/^[0-9a-f]{16}$/D', $prefix) !== 1) {
+        $address = self::readSiteAddress();
+        $owners = $this->settings->client()->bucket(self::OWNERS_BUCKET);
+        if ($force) {
+            $owners->set($this->settings->prefix, $address);
+            return;
+        }
+        $owners->setnx($this->settings->prefix, $address);
+        $owner = $owners->get($this->settings->prefix);
+        if ($owner !== $address) {
             throw new \RuntimeException(
-                'Cannot store the option ' . self::PREFIX_OPTION . '. Check that the database is writable, and delete the option if it exists.'
+                "$owner has the same database name and table prefix, and would share this site's cache. "
+                . 'Define a unique COATCHECK_PREFIX in wp-config.php on all hosts. If that is a former '
+                . 'address of this site, run: wp coatcheck enable --force'
             );
         }
-        return $prefix;
+    }
+
+    /** Returns the main site's URL without its scheme, bypassing the cache and WP_SITEURL. */
+    private static function readSiteAddress(): string
+    {
+        $wpdb = $GLOBALS['wpdb'];
+        $url = $wpdb->get_var("SELECT option_value FROM `{$wpdb->base_prefix}options` WHERE option_name = 'siteurl'");
+        if (!is_string($url)) {
+            throw new \RuntimeException('Cannot read the option siteurl. Define COATCHECK_PREFIX in wp-config.php.');
+        }
+        return (string) preg_replace('~^https?://~', '', $url);
     }
 
     private function disable(): string
@@ -183,9 +189,6 @@ final class Installation
 
     private function flush(): string
     {
-        if ($this->settings->prefix === '') {
-            throw new \RuntimeException('The object cache is disabled. Enabling it flushes it.');
-        }
         self::cache()?->flush_runtime();
         $this->settings->client()->call('kv.flush', ['bucket' => $this->settings->bucketPrefix, 'by_prefix' => true]);
         return 'The cache was flushed.';

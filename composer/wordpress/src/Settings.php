@@ -8,7 +8,7 @@ use Coatcheck\Client\Client;
 use Coatcheck\Client\ClientInterface;
 
 /**
- * Configuration read from the constants in wp-config.php and in the drop-in.
+ * Configuration read from the constants in wp-config.php.
  */
 final class Settings
 {
@@ -26,7 +26,7 @@ final class Settings
 
     /**
      * @param string $dsn the daemon's socket; DSN options override the default timeouts
-     * @param string $prefix identifies the installation; empty if none is configured
+     * @param string $prefix identifies the installation
      * @param list<string> $ignoredGroups groups to treat as non-persistent
      * @param int $maxLifetimeSeconds the maximum TTL; 0 for no limit
      * @param bool $evictable whether a full daemon may evict the entries
@@ -52,10 +52,9 @@ final class Settings
 
     public static function fromEnvironment(): self
     {
-        $configuredPrefix = self::constant('COATCHECK_PREFIX') . self::constant('WP_CACHE_KEY_SALT');
         return new self(
             dsn: self::constant('COATCHECK_DSN') ?: (string) getenv('COATCHECK_DSN') ?: Client::getDefaultSocket(),
-            prefix: $configuredPrefix !== '' ? $configuredPrefix : self::qualifyPrefix(self::constant('COATCHECK_DROP_IN_PREFIX')),
+            prefix: self::constant('COATCHECK_PREFIX') ?: self::constant('WP_CACHE_KEY_SALT') ?: self::defaultPrefix(),
             ignoredGroups: array_values((array) (defined('COATCHECK_IGNORED_GROUPS') ? constant('COATCHECK_IGNORED_GROUPS') : [])),
             maxLifetimeSeconds: max(0, (int) self::constant('COATCHECK_MAX_LIFETIME')),
             evictable: !defined('COATCHECK_EVICTABLE') || constant('COATCHECK_EVICTABLE'),
@@ -64,12 +63,15 @@ final class Settings
     }
 
     /**
-     * Returns the prefix of a site whose drop-in has the given one. A staging site is often a copy of
-     * the files with another database name or table prefix, and must not share the original's cache.
+     * Returns a prefix on which all hosts of a site agree, whatever the database contains and however
+     * they spell DB_HOST.
      */
-    public static function qualifyPrefix(string $dropInPrefix): string
+    public static function defaultPrefix(): string
     {
-        return $dropInPrefix === '' ? '' : implode('/', [$dropInPrefix, self::constant('DB_NAME'), $GLOBALS['table_prefix'] ?? '']);
+        // Multisite changes $table_prefix to that of the current site. $wpdb does not exist yet if
+        // advanced-cache.php loads the cache.
+        $tablePrefix = $GLOBALS['wpdb']->base_prefix ?? $GLOBALS['table_prefix'] ?? '';
+        return self::constant('DB_NAME') . '/' . $tablePrefix;
     }
 
     public function client(): ClientInterface

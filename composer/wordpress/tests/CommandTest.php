@@ -18,21 +18,22 @@ final class CommandTest extends CacheTestCase
     {
         parent::setUp();
         $this->target = "$this->stateDirectory/object-cache.php";
-        // A wpdb in which the prefix is already stored. tests/compat/apps runs the queries on MariaDB.
+        // tests/compat/apps runs the query on MariaDB.
         $GLOBALS['wpdb'] = new class {
             public string $base_prefix = 'wp_';
+            public string $siteUrl = 'http://shop.test';
 
             /** @param list<mixed> $arguments */
             public function __call(string $method, array $arguments): string
             {
-                return '0123456789abcdef';
+                return $this->siteUrl;
             }
         };
     }
 
     protected function tearDown(): void
     {
-        unset($GLOBALS['wpdb'], $GLOBALS['sites'], $GLOBALS['wp_object_cache'], $GLOBALS['disallow_file_mods']);
+        unset($GLOBALS['wpdb'], $GLOBALS['table_prefix'], $GLOBALS['sites'], $GLOBALS['wp_object_cache'], $GLOBALS['disallow_file_mods']);
     }
 
     public function testStatusReportsDropInAndDaemon(): void
@@ -57,12 +58,45 @@ final class CommandTest extends CacheTestCase
             $cache->close();
         }
         self::assertSame("success: The object cache is enabled.\n", $this->runCommand('enable'));
-        self::assertStringContainsString("'0123456789abcdef'", (string) file_get_contents($this->target));
+        self::assertFileEquals(__DIR__ . '/../dropin/object-cache.php', $this->target);
         self::assertFalse($this->request(1)->get('key'));
         self::assertFalse($this->request(2)->get('key'));
         self::assertFalse($this->request(2)->get('key', 'users'));
         self::assertSame("success: The object cache is disabled.\n", $this->runCommand('disable'));
         self::assertFileDoesNotExist($this->target);
+    }
+
+    public function testDefaultPrefixIsSameOnAllSitesOfNetwork(): void
+    {
+        $GLOBALS['table_prefix'] = 'wp_';
+        $mainPrefix = Settings::fromEnvironment()->prefix;
+        $GLOBALS['table_prefix'] = 'wp_2_';
+        self::assertSame($mainPrefix, Settings::fromEnvironment()->prefix);
+        $GLOBALS['wpdb']->base_prefix = 'staging_';
+        self::assertNotSame($mainPrefix, Settings::fromEnvironment()->prefix);
+    }
+
+    public function testEnableRejectsDefaultPrefixOfAnotherSite(): void
+    {
+        $GLOBALS['wpdb']->base_prefix = $this->prefix;
+        $this->prefix = Settings::fromEnvironment()->prefix;
+        self::assertStringStartsWith('success: ', $this->runCommand('enable'));
+        $this->runCommand('flush');
+        $this->request()->set('key', 'value');
+
+        $this->target .= '.other';
+        $GLOBALS['wpdb']->siteUrl = 'http://blog.test';
+        self::assertStringStartsWith('error: shop.test has the same database name', $this->runCommand('enable'));
+        self::assertFileDoesNotExist($this->target);
+        self::assertSame('value', $this->request()->get('key'));
+
+        self::assertStringStartsWith('success: ', $this->runCommand('enable', [], ['force' => true]));
+        $GLOBALS['wpdb']->siteUrl = 'https://blog.test';
+        self::assertStringStartsWith('success: ', $this->runCommand('enable'));
+
+        $GLOBALS['wpdb']->siteUrl = 'http://shop.test';
+        $this->prefix .= 'configured';
+        self::assertStringStartsWith('success: ', $this->runCommand('enable'));
     }
 
     public function testEnableFailsWhenDaemonIsUnavailable(): void

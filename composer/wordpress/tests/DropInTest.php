@@ -26,11 +26,11 @@ final class DropInTest extends CacheTestCase
     public function testInstallUpdateAndRemove(): void
     {
         self::assertSame('disabled', $this->dropIn->state());
-        $this->dropIn->install('0123');
+        $this->dropIn->install();
         self::assertSame('enabled', $this->dropIn->state());
         file_put_contents($this->dropIn->target, "\n", FILE_APPEND);
         self::assertSame('outdated', $this->dropIn->state());
-        $this->dropIn->install('0123');
+        $this->dropIn->install();
         self::assertSame('enabled', $this->dropIn->state());
         $this->dropIn->remove();
         $this->dropIn->remove();
@@ -41,13 +41,13 @@ final class DropInTest extends CacheTestCase
     {
         $this->expectException(\RuntimeException::class);
         $this->expectExceptionMessage('manually');
-        (new DropIn(self::SOURCE, "$this->contentDir/missing/object-cache.php"))->install('0123');
+        (new DropIn(self::SOURCE, "$this->contentDir/missing/object-cache.php"))->install();
     }
 
     public function testSignaturesAndResultsMatchCore(): void
     {
         $core = [$this->runScenario('signatures'), $this->runScenario('values')];
-        $this->dropIn->install('0123');
+        $this->dropIn->install();
         self::assertSame($core[1], $this->runScenario('values'));
         $signatures = $this->runScenario('signatures');
         self::assertEquals($core[0], array_intersect_key($signatures, $core[0]));
@@ -60,13 +60,13 @@ final class DropInTest extends CacheTestCase
     {
         $core = $this->runScenario('arguments');
         self::assertGreaterThan(800, count($core));
-        $this->dropIn->install('0123');
+        $this->dropIn->install();
         self::assertSame([], array_diff_assoc($core, $this->runScenario('arguments')));
     }
 
     public function testFallsBackToCoreCacheWhenPluginIsMissing(): void
     {
-        $this->dropIn->install('0123');
+        $this->dropIn->install();
         unlink("$this->contentDir/plugins/coatcheck");
         self::assertFalse($this->runScenario('uses-drop-in', $log));
         self::assertStringContainsString("$this->contentDir/plugins/coatcheck", $log);
@@ -75,14 +75,14 @@ final class DropInTest extends CacheTestCase
 
     public function testSupportsDefaultConstructionAndPropertyReset(): void
     {
-        $this->dropIn->install('0123');
+        $this->dropIn->install();
         self::assertSame(['value', 'new'], $this->runScenario('second-instance', $log));
         self::assertSame('', $log);
     }
 
     public function testIgnoredGroupsAndMaxLifetimeAreApplied(): void
     {
-        $this->dropIn->install('0123');
+        $this->dropIn->install();
         $constants = ['COATCHECK_IGNORED_GROUPS' => ['ignored'], 'COATCHECK_MAX_LIFETIME' => 60, 'COATCHECK_PREFIX' => $this->prefix];
         $this->runScenario('set', constants: $constants);
         self::assertSame(['value', false], $this->runScenario('get', constants: $constants));
@@ -91,28 +91,26 @@ final class DropInTest extends CacheTestCase
 
     public function testDisabledConstantSelectsCoreCache(): void
     {
-        $this->dropIn->install('0123');
+        $this->dropIn->install();
         self::assertFalse($this->runScenario('uses-drop-in', constants: ['COATCHECK_DISABLED' => true]));
     }
 
     public function testHostsShareCacheButCopiesOfSiteDoNot(): void
     {
-        $this->dropIn->install(bin2hex($this->prefix));
-        $site = ['DB_HOST' => 'db', 'DB_NAME' => 'shop'];
+        $this->dropIn->install();
+        $site = ['DB_HOST' => 'db', 'DB_NAME' => $this->prefix];
         $this->runScenario('set', constants: $site);
         self::assertSame(['value', 'value'], $this->runScenario('get', constants: ['DB_HOST' => 'db:3306'] + $site));
         self::assertSame([false, false], $this->runScenario('get', constants: ['DB_NAME' => 'staging'] + $site));
         self::assertSame([false, false], $this->runScenario('get', constants: ['COATCHECK_PREFIX' => $this->prefix] + $site));
     }
 
-    public function testManualCopyRequiresPrefixConstant(): void
+    public function testPrefixConstantReplacesSalt(): void
     {
         copy(self::SOURCE, $this->dropIn->target);
-        self::assertSame('enabled', $this->dropIn->state());
-        self::assertStringContainsString('define COATCHECK_PREFIX', $this->runScenario('uses-drop-in'));
-        foreach (['COATCHECK_PREFIX', 'WP_CACHE_KEY_SALT'] as $name) {
-            self::assertTrue($this->runScenario('uses-drop-in', constants: [$name => $this->prefix]));
-        }
+        $salt = ['WP_CACHE_KEY_SALT' => 'salt'];
+        self::assertSame('salt', $this->runScenario('prefix', constants: $salt));
+        self::assertSame('shop', $this->runScenario('prefix', constants: ['COATCHECK_PREFIX' => 'shop'] + $salt));
     }
 
     /** @param array<string, mixed> $constants wp-config.php constants */
@@ -129,7 +127,8 @@ final class DropInTest extends CacheTestCase
             null,
             [
                 'COATCHECK_DSN' => $this->socket, 'PATH' => (string) getenv('PATH'),
-                'TEST_CONSTANTS' => (string) json_encode($constants), 'COATCHECK_TEST_WORDPRESS' => $wordpress,
+                'TEST_CONSTANTS' => (string) json_encode($constants + ['DB_NAME' => $this->prefix]),
+                'COATCHECK_TEST_WORDPRESS' => $wordpress,
             ],
         );
         $output = (string) stream_get_contents($pipes[1]);

@@ -34,6 +34,7 @@ var redisCacheOutcomes = map[string]string{
 	"a subsite after wp cache flush":            "false",
 	"a subsite after wp cache flush-group":      "false",
 	"the main site after a subsite's flush":     "false",
+	"the main site after a worker's flush":      "false",
 }
 
 // redisCacheQueries are the SQL queries per page with redis-cache, on WordPress 6.1.
@@ -150,6 +151,9 @@ func observeOperations(a, b *wordpress, command, plugin string) (outcomes map[st
 	a.getPage(set + "stale")
 	a.getPage("/two/?probe=flush")
 	outcomes["the main site after a subsite's flush"] = a.getPage(get)
+	a.getPage(set + "stale")
+	a.getPage("/two/?probe=init-and-flush")
+	outcomes["the main site after a worker's flush"] = a.getPage(get)
 	return outcomes, queries
 }
 

@@ -39,11 +39,19 @@ final class CoatcheckCommand
     }
 
     /**
-     * Flushes the object cache and installs the drop-in with the installation's prefix.
+     * Flushes the object cache and installs the drop-in.
+     *
+     * ## OPTIONS
+     *
+     * [--force]
+     * : Keep the default prefix after the site's address has changed.
+     *
+     * @param list<string> $arguments
+     * @param array<string, string|bool> $options
      */
-    public function enable(): void
+    public function enable(array $arguments = [], array $options = []): void
     {
-        $this->run('enable');
+        $this->run('enable', (bool) ($options['force'] ?? false));
     }
 
     /**
@@ -54,9 +62,9 @@ final class CoatcheckCommand
         $this->run('disable');
     }
 
-    private function run(string $action): void
+    private function run(string $action, bool $force = false): void
     {
-        [$succeeded, $message] = $this->installation->run($action);
+        [$succeeded, $message] = $this->installation->run($action, $force);
         if ($succeeded) {
             \WP_CLI::success($message);
         } else {

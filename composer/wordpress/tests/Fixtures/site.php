@@ -31,6 +31,7 @@ wp_cache_init();
 
 echo json_encode(match ($argv[2]) {
     'uses-drop-in' => $usesDropIn,
+    'prefix' => Coatcheck\WordPress\Settings::fromEnvironment()->prefix,
     'signatures' => collect_signatures(),
     'values' => call_each_function(),
     'arguments' => require __DIR__ . '/arguments.php',

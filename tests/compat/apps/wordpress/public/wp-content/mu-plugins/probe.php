@@ -21,6 +21,7 @@ add_action('init', static function (): void {
         'set' => wp_cache_set($name, $_GET['value'], 'probe') ? 'set' : 'not set',
         'get' => var_export(wp_cache_get($name, 'probe'), true),
         'flush' => wp_cache_flush() ? 'flushed' : 'not flushed',
+        'init-and-flush' => init_and_flush(),
         'second-site' => (string) wp_insert_site(['domain' => $_SERVER['HTTP_HOST'], 'path' => '/two/', 'user_id' => 1]),
         'site' => (string) get_current_blog_id(),
         'add' => add_to_session((string) $_GET['item'], (int) $_GET['concurrency']),
@@ -47,6 +48,13 @@ register_shutdown_function(static function (): void {
         file_put_contents(WP_CONTENT_DIR . '/round-trips', $cache->cache_calls ?? $cache->info()['round_trips']);
     }
 });
+
+/** Recreates the cache object first, as long-running workers do to free memory. */
+function init_and_flush(): string
+{
+    wp_cache_init();
+    return wp_cache_flush() ? 'flushed' : 'not flushed';
+}
 
 function set_password(string $password): string
 {

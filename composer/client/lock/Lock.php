@@ -165,6 +165,7 @@ final class Lock implements LockInterface
             throw new \LogicException("Lock \"$this->name\" is already held by this object");
         }
         $this->state = self::FREE;
+        $this->pid = (int) getmypid(); // before the request, during which a signal handler may fork
         $token = Token::random();
         try {
             $grant = $this->client->acquireLock(
@@ -197,7 +198,6 @@ final class Lock implements LockInterface
     private function recordAcquisition(string $token, bool $inRun): void
     {
         $this->state = self::ACQUIRED;
-        $this->pid = (int) getmypid();
         $this->token = $token;
         $this->inRun = $inRun;
     }

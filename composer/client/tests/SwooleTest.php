@@ -57,6 +57,12 @@ final class SwooleTest extends TestCase
         yield 'endRequest() spares running coroutines' => ['end request', [['running']]];
         yield 'locks pass in and out of coroutines' => ['handover', [['inner'], []]];
         yield 'a wait that cannot yield to the holder is rejected' => ['without hooks', ['accepted', 'would_block']];
+        yield 'the sleep hook is enough for waits' => ['sleep hook', [true, true, true]];
+        yield 'endRequest() outside a coroutine spares running ones' => ['end request outside', [['running']]];
+        yield 'a wait leaves signals to the running coroutine' => ['signals', ['granted', 'interrupted']];
+        yield 'a signal handler that throws in a waiter spares other locks' => ['interrupted waiter', [[true, 'value', 0]]];
+        yield 'waiters leave a connection for the holder' => ['descriptor limit', [[true, true, true]]];
+        yield 'a held lock does not keep other connections open' => ['burst', [true]];
     }
 
     /** @group extension */

@@ -391,7 +391,7 @@ static coat_io coat_run_round_trip(coat_batch *batch, bool send_hello)
 	while (coat_has_pending_responses(batch)) {
 		coat_io io;
 
-		if (batch->is_interruptible && !coat_dispatch_signals(conn)) {
+		if (batch->is_interruptible && (!coat_dispatch_signals(conn) || conn->pid != coat_pid)) {
 			return coat_set_io_error(batch, COAT_IO_INTERRUPTED);
 		}
 		io = coat_poll_batch(batch);
@@ -548,6 +548,14 @@ static coat_send_result coat_send_once(coat_batch *batch)
 	}
 	batch->holds_lock = conn->locks != 0;
 	io = coat_run_round_trip(batch, !reused);
+	if (conn->pid != coat_pid) {
+		/* A retry or a release would use the parent's token. */
+		coat_error_set(batch->err, COAT_ERROR_CONNECTION,
+			"%s: a signal handler forked; the request belongs to the parent process", batch->method);
+		strlcpy(batch->err->reason, "forked", sizeof(batch->err->reason));
+		batch->outcome_unknown = false;
+		return COAT_SEND_FAILED;
+	}
 	if (batch->err->kind == COAT_ERROR_TOO_LARGE) {
 		return COAT_SEND_FAILED;
 	}

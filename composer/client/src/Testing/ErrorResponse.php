@@ -11,6 +11,9 @@ namespace Coatcheck\Client\Testing;
  */
 final class ErrorResponse extends \Exception
 {
+    /** The daemon's default for limits.max_frame. */
+    private const MAX_FRAME_BYTES = 16 * 1024 * 1024;
+
     /**
      * @param string $kind the protocol's error code
      * @param array<string, mixed> $details
@@ -18,6 +21,15 @@ final class ErrorResponse extends \Exception
     public function __construct(public readonly string $kind, string $message, public readonly array $details = [])
     {
         parent::__construct($message);
+    }
+
+    /** @throws self if $size bytes do not fit in a frame */
+    public static function checkSize(string $subject, int $size): void
+    {
+        $limit = self::MAX_FRAME_BYTES;
+        if ($size > $limit) {
+            throw new self('too_large', "$subject is $size bytes long; the limit is $limit", ['size' => $size, 'limit' => $limit]);
+        }
     }
 
     public static function refused(string $reason): self

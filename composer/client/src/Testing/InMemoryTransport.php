@@ -10,7 +10,6 @@ use Coatcheck\Client\ExceptionFactory;
 use Coatcheck\Client\Transport\TransportInterface;
 use Coatcheck\Exception as CoatcheckException;
 use Coatcheck\InvalidArgumentException;
-use Coatcheck\TooLargeException;
 
 /**
  * A fake daemon for unit tests: values, locks and sessions in the memory of this object.
@@ -22,9 +21,6 @@ use Coatcheck\TooLargeException;
  */
 final class InMemoryTransport implements TransportInterface
 {
-    /** The daemon's default for limits.max_frame. */
-    private const MAX_REQUEST_BYTES = 16 * 1024 * 1024;
-
     /** @var \WeakMap<self, true>|null */
     private static ?\WeakMap $instances = null;
 
@@ -55,13 +51,13 @@ final class InMemoryTransport implements TransportInterface
 
     public function call(string $method, array $params = []): mixed
     {
-        $size = strlen(Encoder::encode($params));
-        if ($size > self::MAX_REQUEST_BYTES) {
-            $message = "coatcheck at {$this->socket()}: $method: the request of $size bytes is too large";
-            throw ExceptionFactory::create(TooLargeException::class, $message, ['size' => $size, 'limit' => self::MAX_REQUEST_BYTES]);
-        }
         try {
-            return $this->execute($method, array_filter($params, static fn (mixed $param) => $param !== null));
+            ErrorResponse::checkSize('the request', strlen(Encoder::encode($params)));
+            $params = array_filter($params, static fn (mixed $param) => $param !== null);
+            Parameters::check($method, $params);
+            $result = $this->execute($method, $params);
+            ErrorResponse::checkSize('the response', strlen(Encoder::encode($result)));
+            return $result;
         } catch (ErrorResponse $error) {
             throw ExceptionFactory::fromResponse($this->socket(), $method, [$error->kind, $error->getMessage(), $error->details]);
         }

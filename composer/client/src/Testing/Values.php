@@ -130,6 +130,7 @@ final class Values
     /** Preserves the TTL of an existing key. Returns the value. */
     private function update(string $bucket, string $key, string $value, int $newKeyTtlMs): string
     {
+        ErrorResponse::checkSize('the value', strlen($value));
         $entry = $this->find($bucket, $key);
         $this->put($bucket, $key, $value, $entry === null ? $this->clock->expiryAfter($newKeyTtlMs) : $entry['expiresAt']);
         return $value;

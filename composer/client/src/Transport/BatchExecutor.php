@@ -37,7 +37,6 @@ final class BatchExecutor
     private const KEEPALIVE_FRACTION = 0.25;
 
     private readonly Decoder $decoder;
-    private readonly SignalGuard $signals;
 
     /** Responses with lower IDs belong to canceled requests. */
     private int $firstExpectedId = 0;
@@ -48,7 +47,12 @@ final class BatchExecutor
         private readonly Connection $connection,
     ) {
         $this->decoder = new Decoder();
-        $this->signals = new SignalGuard();
+    }
+
+    /** Cancels the wait at once if a signal handler exits, because shutdown functions may take long. */
+    public function __destruct()
+    {
+        $this->connection->discardAbandonedBatch();
     }
 
     /**
@@ -58,14 +62,15 @@ final class BatchExecutor
     public function execute(array $requests): array
     {
         $batch = new RequestBatch($requests, $this->options, $this->connection->reserveIds(count($requests)));
-        $this->signals->defer();
+        $this->connection->signals->defer();
         $this->connection->activeBatch = \WeakReference::create($batch);
+        $this->connection->cancellation = $this->connection->signals->isDeferring() ? $batch->encodeCancellation() : '';
         try {
             return $this->sendWithRetries($batch);
         } finally {
             $this->connection->flushWithoutBlocking();
             $this->connection->activeBatch = null;
-            $this->pool->liveness->update($batch);
+            $this->pool->liveness->update($batch, $this->connection);
             $this->resumeSignals($batch);
             $batch->discardResponses();
         }
@@ -75,7 +80,7 @@ final class BatchExecutor
     private function resumeSignals(RequestBatch $batch): void
     {
         try {
-            $this->signals->resume();
+            $this->connection->signals->resume();
         } catch (\Throwable $interruption) {
             $this->cancel($batch);
             throw $interruption;
@@ -172,7 +177,7 @@ final class BatchExecutor
             return true;
         }
         try {
-            $this->connection->open();
+            $this->connection->signals->allowDuringYield($this->connection->open(...));
         } catch (ConnectionException $exception) {
             throw $batch->wasSent ? ExceptionFactory::create(ConnectionException::class, $exception->getMessage(), [], true) : $exception;
         }
@@ -211,7 +216,7 @@ final class BatchExecutor
         if ($helloId !== null) {
             $this->connection->enqueue(StreamTransport::encodeHello($helloId), 1);
         }
-        $this->connection->enqueue($this->pool->liveness->prepare($batch));
+        $this->connection->enqueue($this->connection->signals->allowDuringYield(fn () => $this->pool->liveness->prepare($batch)));
         $this->trackBoundLocks($batch);
         $this->connection->enqueue($batch->frames, count($batch->requests));
         $unsent = $this->connection->flush($this->maxResponseBytes(), $deadline);
@@ -278,7 +283,7 @@ final class BatchExecutor
     private function receive(Deadline $deadline): array
     {
         do {
-            $frame = $this->connection->receive($this->maxResponseBytes(), $deadline, $this->signals);
+            $frame = $this->connection->receive($this->maxResponseBytes(), $deadline);
         } while ($this->firstExpectedId > 0 && $this->isLateResponse($frame));
         try {
             $response = $this->decoder->decode($frame);

@@ -16,6 +16,9 @@ final class BoundLock
     /** The coroutine that sent the request, or Coroutine::NONE. */
     public readonly int $coroutineId;
 
+    /** @var array<int, true> the object IDs of the connections that it may be bound to */
+    public array $connectionIds = [];
+
     /** @var array<string, mixed> a name and its bucket, or a session ID and its prefix */
     private readonly array $identity;
     private readonly mixed $token;

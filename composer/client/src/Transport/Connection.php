@@ -55,6 +55,9 @@ final class Connection
 
     private const RETRY_MICROSECONDS = 10_000;
 
+    /** The longest sleep of a coroutine that polls a stream because it is not hooked. */
+    private const MAX_POLL_MICROSECONDS = 25_000;
+
     /** A daemon that was alive within this window is assumed to be restarting. */
     private const RESTART_WINDOW_SECONDS = 5;
 
@@ -78,6 +81,17 @@ final class Connection
 
     /** @var \WeakReference<RequestBatch>|null the batch in flight */
     public ?\WeakReference $activeBatch = null;
+
+    /** The frame that cancels the batch in flight. */
+    public string $cancellation = '';
+
+    /** Whether a signal handler may have discarded received bytes. If so, no response can be read. */
+    public bool $hasLostData = false;
+
+    public readonly SignalGuard $signals;
+
+    /** Whether signal handlers are running, at a point where the state is consistent. */
+    private bool $isSuspended = false;
 
     /** The write buffer. It may start in the middle of a frame. */
     private string $writeBuffer = '';
@@ -118,7 +132,9 @@ final class Connection
         private readonly ConnectOptions $options,
         private readonly Liveness $liveness,
         bool $isPersistent,
+        private readonly bool $mayYield = false,
     ) {
+        $this->signals = new SignalGuard();
         // A random start prevents late responses to an earlier PHP request from matching.
         $this->nextId = random_int(1, 0x3fffffff);
         $this->mayPersist = $isPersistent && PostShutdownHook::isSupported();
@@ -132,18 +148,31 @@ final class Connection
         return $first;
     }
 
-    /** Reports whether a batch is in flight. Closes the connection if its batch will never finish. */
+    /** Reports whether a batch is in flight. */
     public function isBusy(): bool
     {
+        $this->discardAbandonedBatch();
+        return $this->activeBatch !== null;
+    }
+
+    /** Cleans up after exit() or a fatal error during a batch, which skip `finally` blocks. */
+    public function discardAbandonedBatch(): void
+    {
         if ($this->activeBatch === null) {
-            return false;
+            return;
         }
         if ($this->activeBatch->get() !== null && (error_get_last()['type'] ?? 0) !== E_ERROR) {
-            return true;
+            return;
         }
-        $this->close(); // exit() or a fatal error ended the batch in an unknown state
+        if ($this->isSuspended) {
+            $this->enqueue($this->cancellation);
+            $this->flushWithoutBlocking();
+        } else {
+            $this->close(); // its state is unknown
+        }
+        $this->isSuspended = false;
         $this->activeBatch = null;
-        return false;
+        $this->signals->resume();
     }
 
     public function mayHoldLocks(): bool
@@ -262,7 +291,7 @@ final class Connection
 
     public function backOff(): void
     {
-        usleep(5 * self::RETRY_MICROSECONDS);
+        $this->signals->allowDuringYield(static fn () => usleep(5 * self::RETRY_MICROSECONDS));
     }
 
     /** Buffers frames without any I/O. $responses is the number of responses to expect. */
@@ -357,7 +386,7 @@ final class Connection
      *
      * @throws TransportException on disconnect or timeout, or if the frame exceeds $maxFrameBytes
      */
-    public function receive(int $maxFrameBytes, Deadline $deadline, SignalGuard $signals): string
+    public function receive(int $maxFrameBytes, Deadline $deadline): string
     {
         if ($this->hasUnsolicitedData) {
             throw TransportException::malformed('received unsolicited data');
@@ -380,8 +409,8 @@ final class Connection
                     return $body;
                 }
             }
-            if ($signals->isDeferring() || $this->isHooked) {
-                $this->fillReadBufferInterruptibly($deadline, $signals);
+            if ($this->signals->isDeferring() || $this->mayYield) {
+                $this->fillReadBufferInterruptibly($deadline);
             } else {
                 $this->fillReadBuffer($deadline);
             }
@@ -389,19 +418,48 @@ final class Connection
     }
 
     /** Runs signal handlers while it waits, which fread() would not: PHP restarts it after a signal. */
-    private function fillReadBufferInterruptibly(Deadline $deadline, SignalGuard $signals): void
+    private function fillReadBufferInterruptibly(Deadline $deadline): void
     {
+        $pollMicroseconds = 1_000;
         do {
-            $signals->dispatch();
-            $slice = $signals->isDeferring() ? $deadline->cappedAt(self::SIGNAL_CHECK_SECONDS) : $deadline;
-            if (!$this->isHooked) {
+            $this->runSignalHandlers();
+            $slice = $this->signals->isDeferring() ? $deadline->cappedAt(self::SIGNAL_CHECK_SECONDS) : $deadline;
+            if ($this->isHooked) {
+                $hasData = $this->read($slice->remainingMicroseconds());
+            } elseif ($this->mayYield) {
+                $this->signals->allowDuringYield(static fn () => usleep($pollMicroseconds));
+                $pollMicroseconds = min(2 * $pollMicroseconds, self::MAX_POLL_MICROSECONDS);
+                $hasData = $this->read(1);
+            } else {
                 $this->awaitIo($slice, orWritable: false);
+                $hasData = $this->read(1_000);
             }
-            if ($this->read($this->isHooked ? $slice->remainingMicroseconds() : 1_000)) {
+            if ($hasData) {
                 return;
             }
         } while (!$deadline->hasExpired());
         throw TransportException::timedOut($this->isEstablished);
+    }
+
+    /** @throws ConnectionException in the child, if a handler forks */
+    private function runSignalHandlers(): void
+    {
+        if (!$this->signals->isDeferring()) {
+            return;
+        }
+        $this->isSuspended = true;
+        try {
+            $this->signals->dispatch();
+        } finally {
+            $this->isSuspended = false;
+        }
+        if ($this->pid !== getmypid()) {
+            throw ExceptionFactory::create(
+                ConnectionException::class,
+                "coatcheck at {$this->options->socket}: a signal handler forked; the request belongs to the parent process",
+                ['reason' => 'forked'],
+            );
+        }
     }
 
     private static function isValidFrameLength(int $length, int $maxFrameBytes): bool
@@ -428,7 +486,12 @@ final class Connection
     private function read(int $timeoutMicroseconds): bool
     {
         if ($this->isHooked) {
-            $bytes = Coroutine::read($this->stream, self::READ_BYTES, $timeoutMicroseconds);
+            try {
+                $bytes = $this->signals->allowDuringYield(fn () => Coroutine::read($this->stream, self::READ_BYTES, $timeoutMicroseconds));
+            } catch (\Throwable $interruption) {
+                $this->hasLostData = true;
+                throw $interruption;
+            }
         } else {
             stream_set_timeout($this->stream, intdiv($timeoutMicroseconds, 1_000_000), $timeoutMicroseconds % 1_000_000);
             $bytes = @fread($this->stream, self::READ_BYTES);
@@ -461,25 +524,26 @@ final class Connection
     private function sendWhileReceiving(int $maxFrameBytes, Deadline $deadline): void
     {
         stream_set_blocking($this->stream, false);
+        $sent = 0;
         try {
-            $sent = $this->writeChunks($this->writeBuffer, $this->outstanding, $maxFrameBytes, $deadline);
-            $this->writeBuffer = substr($this->writeBuffer, $sent);
+            $this->writeChunks($this->writeBuffer, $sent, $this->outstanding, $maxFrameBytes, $deadline);
         } finally {
+            $this->writeBuffer = substr($this->writeBuffer, $sent);
             if (is_resource($this->stream)) {
                 stream_set_blocking($this->stream, true);
             }
         }
     }
 
-    private function writeChunks(string $bytes, int $responses, int $maxFrameBytes, Deadline $deadline): int
+    /** @param int $sent counts the bytes written, even if a signal handler throws */
+    private function writeChunks(string $bytes, int &$sent, int $responses, int $maxFrameBytes, Deadline $deadline): void
     {
         $length = strlen($bytes);
-        $sent = 0;
         $frameOffset = $this->readOffset; // position of the next frame in the read buffer
         while ($sent < $length && !$deadline->hasExpired()) {
             $written = $this->writeWithoutBlocking(substr($bytes, $sent, self::WRITE_CHUNK_BYTES));
             if ($written === false && feof($this->stream)) {
-                return $sent;
+                return;
             }
             $sent += (int) $written;
             if ($written > 0) {
@@ -493,13 +557,12 @@ final class Connection
                 $frameOffset += 4 + $size;
             }
             if ($this->hasUnsolicitedData) {
-                return $sent;
+                return;
             }
             if ((int) $written === 0 && $sent < $length) {
                 $this->awaitIo($deadline, orWritable: true);
             }
         }
-        return $sent;
     }
 
     /**
@@ -518,10 +581,12 @@ final class Connection
         $remaining = $deadline->remainingMicroseconds();
         $read = [$this->stream];
         $write = $orWritable ? $read : null;
-        $except = null;
-        if (@stream_select($read, $write, $except, intdiv($remaining, 1_000_000), $remaining % 1_000_000) === false) {
-            usleep(1_000); // a signal, or a descriptor number that is too high for select()
-        }
+        $this->signals->allowDuringYield(static function () use ($read, $write, $remaining): void {
+            $except = null;
+            if (@stream_select($read, $write, $except, intdiv($remaining, 1_000_000), $remaining % 1_000_000) === false) {
+                usleep(1_000); // a signal, or a descriptor number that is too high for select()
+            }
+        });
     }
 
     /**
@@ -614,6 +679,7 @@ final class Connection
                 'the daemon did not accept the connection within %g s; it is hung or overloaded',
                 $this->options->connectTimeoutSeconds,
             ),
+            $errno === 0 => 'cannot create a socket; check the limit on open files (ulimit -n)',
             default => "cannot connect: $errorMessage",
         };
     }

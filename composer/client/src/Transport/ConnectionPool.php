@@ -30,8 +30,11 @@ final class ConnectionPool
     /** @var non-empty-list<Connection> for code that cannot yield; only the first may be persistent */
     private array $blocking;
 
-    /** @var array<int, Connection> for coroutines that can */
+    /** @var array<int, Connection> for coroutines that can, by object ID */
     private array $yielding = [];
+
+    /** @var array<int, Connection> those of $yielding that have no batch in flight */
+    private array $idle = [];
 
     public function __construct(private readonly ConnectOptions $options)
     {
@@ -46,13 +49,19 @@ final class ConnectionPool
      */
     public function execute(array $requests, ConnectOptions $options): array
     {
-        if (!Coroutine::mayYield()) {
+        $isWait = Coroutine::isRunning() && self::containsWait($requests);
+        if (!Coroutine::mayYield($isWait)) {
             $this->rejectDeadlock($requests);
-            return (new BatchExecutor($options, $this, $this->findIdle($this->blocking)))->execute($requests);
+            return (new BatchExecutor($options, $this, $this->findBlockingConnection()))->execute($requests);
         }
+        $connection = $this->findYieldingConnection($isWait);
+        $id = spl_object_id($connection);
+        $this->yielding[$id] = $connection;
+        unset($this->idle[$id]);
         try {
-            return (new BatchExecutor($options, $this, $this->findIdle($this->yielding)))->execute($requests);
+            return (new BatchExecutor($options, $this, $connection))->execute($requests);
         } finally {
+            $this->idle[$id] = $connection;
             $this->closeSurplusConnections();
         }
     }
@@ -106,7 +115,9 @@ final class ConnectionPool
             // The next request carries them.
         }
         try {
-            if (!Coroutine::isRunning() && $connection->mayHoldLocks()) {
+            // Coroutines that cannot yield share this connection.
+            $ownsConnection = !Coroutine::isRunning() && !$this->liveness->hasLocksOfOtherCoroutines();
+            if ($ownsConnection && $connection->mayHoldLocks()) {
                 $this->execute([['server.end_request', ['worker' => true]]], $this->options);
                 $connection->sessionTokens = [];
             }
@@ -118,25 +129,55 @@ final class ConnectionPool
         }
     }
 
-    /** @param array<int, Connection> $connections grows if all of them are busy */
-    private function findIdle(array &$connections): Connection
+    /** @param list<array{string, array<string, mixed>}> $requests */
+    private static function containsWait(array $requests): bool
     {
-        foreach ($connections as $connection) {
-            if (!$connection->isBusy()) {
+        return array_filter($requests, static fn (array $request) => Methods::requestedWaitSeconds(...$request) > 0) !== [];
+    }
+
+    private function findBlockingConnection(): Connection
+    {
+        foreach ($this->blocking as $connection) {
+            if (!$connection->isBusy() && !$connection->hasLostData) {
                 return $connection;
             }
         }
-        return $connections[] = new Connection($this->options, $this->liveness, isPersistent: false);
+        return $this->blocking[] = new Connection($this->options, $this->liveness, isPersistent: false);
+    }
+
+    /** A wait never takes the last open connection: the holder needs one even if no more can be opened. */
+    private function findYieldingConnection(bool $isWait): Connection
+    {
+        $mustSkipOne = $isWait;
+        $closed = null;
+        foreach ($this->idle as $connection) {
+            if ($connection->hasLostData) {
+                continue;
+            }
+            if (!$connection->isAlive()) {
+                $closed ??= $connection;
+            } elseif ($mustSkipOne) {
+                $mustSkipOne = false;
+            } else {
+                return $connection;
+            }
+        }
+        return $closed ?? new Connection($this->options, $this->liveness, isPersistent: false, mayYield: true);
     }
 
     private function closeSurplusConnections(): void
     {
-        $idleCount = 0;
-        foreach ($this->yielding as $index => $connection) {
-            $mayHoldLocks = $connection->mayHoldLocks() && !$this->liveness->isUnused();
-            if (!$connection->isBusy() && !$mayHoldLocks && ++$idleCount > self::MAX_IDLE_CONNECTIONS) {
+        $holding = $this->liveness->listHoldingConnections();
+        $idleCounts = ['open' => 0, 'closed' => 0];
+        foreach ($this->idle as $id => $connection) {
+            if (isset($holding[$id])) {
+                continue;
+            }
+            // Connections that failed to open must not displace open ones.
+            $state = $connection->isAlive() ? 'open' : 'closed';
+            if ($connection->hasLostData || ++$idleCounts[$state] > self::MAX_IDLE_CONNECTIONS) {
                 $connection->close();
-                unset($this->yielding[$index]);
+                unset($this->yielding[$id], $this->idle[$id]);
             }
         }
     }

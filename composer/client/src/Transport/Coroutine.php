@@ -36,10 +36,13 @@ final class Coroutine
         return $id === self::id() || ($id !== self::NONE && !SwooleCoroutine::exists($id));
     }
 
-    /** Without the hook, the application may rely on no other coroutine running during its I/O. */
-    public static function mayYield(): bool
+    /**
+     * Without a hook, the application may rely on no other coroutine running during its I/O. A wait
+     * counts as a sleep, which is what the Redis locks do between their attempts.
+     */
+    public static function mayYield(bool $isWait): bool
     {
-        return self::isRunning() && (Runtime::getHookFlags() & SWOOLE_HOOK_UNIX) !== 0;
+        return self::isRunning() && (Runtime::getHookFlags() & (SWOOLE_HOOK_UNIX | ($isWait ? SWOOLE_HOOK_SLEEP : 0))) !== 0;
     }
 
     /** @param resource $stream */

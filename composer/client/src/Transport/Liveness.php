@@ -77,7 +77,7 @@ final class Liveness
     }
 
     /** Records the locks that a batch acquired or gave up, whether or not it succeeded. */
-    public function update(RequestBatch $batch): void
+    public function update(RequestBatch $batch, Connection $connection): void
     {
         if ($this->isUnused()) {
             return;
@@ -102,7 +102,8 @@ final class Liveness
                 $mayBeHeld = $succeeded ? ($response['locked'] ?? true) : $isUnknown && isset($params['name']);
                 if ($mayBeHeld) {
                     $lock = new BoundLock($params);
-                    $this->locks[$lock->encodeRelease()] ??= $lock;
+                    $lock = $this->locks[$lock->encodeRelease()] ??= $lock;
+                    $lock->connectionIds[spl_object_id($connection)] = true;
                 }
             } elseif (Methods::givesUpLock($method, $params, $response)) {
                 $this->untrackLock((new BoundLock($params))->encodeRelease(), isReleased: $succeeded);
@@ -117,6 +118,17 @@ final class Liveness
     public function isUnused(): bool
     {
         return $this->locks === [] && count($this->activeBatches) === 0;
+    }
+
+    /** @return array<int, true> the object IDs of the connections whose closing may release a lock */
+    public function listHoldingConnections(): array
+    {
+        return array_replace([], ...array_column($this->locks, 'connectionIds'));
+    }
+
+    public function hasLocksOfOtherCoroutines(): bool
+    {
+        return array_filter($this->locks, static fn (BoundLock $lock) => !Coroutine::isCurrentOrEnded($lock->coroutineId)) !== [];
     }
 
     public function hasPendingReleases(): bool

@@ -34,6 +34,24 @@ final class SignalGuard
         }
     }
 
+    /**
+     * Runs a callback that may yield to other coroutines. Deferral applies to the whole process, so it
+     * is lifted meanwhile, and a handler may throw anywhere in the callback.
+     */
+    public function allowDuringYield(\Closure $callback): mixed
+    {
+        if (!$this->isDeferring || !Coroutine::isRunning()) {
+            return $callback();
+        }
+        try {
+            pcntl_async_signals(true);
+            pcntl_signal_dispatch();
+            return $callback();
+        } finally {
+            pcntl_async_signals(false);
+        }
+    }
+
     /** Restores asynchronous delivery and runs the pending handlers. */
     public function resume(): void
     {

@@ -16,6 +16,7 @@ abstract class ClientContract extends TestCase
     use LockCases;
     use LockObjectCases;
     use SessionCases;
+    use ValidationCases;
 
     protected Client $client;
 

@@ -7,7 +7,9 @@ namespace Coatcheck\Client\Tests\Contract;
 use Coatcheck\Client\Client;
 use Coatcheck\Client\Tests\Support\ChildProcess;
 use Coatcheck\Client\Tests\Support\Daemon;
+use Coatcheck\Client\Tests\Support\TestEnvironment;
 use Coatcheck\Client\Tests\Support\Thrown;
+use Coatcheck\ConnectionException;
 use PHPUnit\Framework\Attributes\DataProvider;
 
 /**
@@ -61,6 +63,69 @@ trait SignalCases
             ['kv.get', ['key' => $name]],
             ['lock.acquire', ['name' => $name, 'token' => 'waiter', 'bound' => true, 'wait_ms' => 600_000]],
         ])];
+    }
+
+    /** @dataProvider waits */
+    #[DataProvider('waits')]
+    public function testChildOfASignalHandlerLeavesTheWaitToItsParent(\Closure $wait): void
+    {
+        $isForked = false;
+        $handler = static function (Client $client, \Closure $report) use (&$isForked): void {
+            $pid = pcntl_fork();
+            $isForked = $pid === 0;
+            if (!$isForked) {
+                pcntl_waitpid($pid, $status);
+            }
+        };
+        $child = $this->signalDuringWait($handler, function (Client $client) use ($wait, &$isForked): string {
+            try {
+                $wait($client, $this->name);
+                return $isForked ? 'the child was served' : 'the parent was served';
+            } catch (ConnectionException $exception) {
+                return $exception->isOutcomeUnknown() ? 'unknown outcome' : $exception->getReason();
+            }
+        });
+        self::assertSame('forked', $child->receive());
+        $this->other->releaseLock($this->name, 'holder');
+        $this->other->releaseSession($this->name, 'holder');
+        $this->other->set($this->name, 'changed');
+        self::assertSame('the parent was served', $child->wait());
+    }
+
+    public function testChildOfASignalHandlerDoesNotReleaseItsParentsGrant(): void
+    {
+        $handler = function (Client $client): void {
+            $client->releaseLock($this->name, 'holder');
+            Daemon::eventually('the lock is granted', static fn () => $client->status()['waiters'] === 0);
+            $pid = pcntl_fork();
+            $pid === 0 ? throw new \DomainException('child') : pcntl_waitpid($pid, $status);
+        };
+        $child = $this->signalDuringWait($handler, function (Client $client): bool {
+            $lock = $client->lock($this->name);
+            $lock->acquire(600);
+            return $lock->isHeld();
+        });
+        self::assertSame('DomainException: child', $child->receive());
+        self::assertTrue($child->wait());
+    }
+
+    public function testExitingSignalHandlerCancelsOnlyTheWait(): void
+    {
+        TestEnvironment::requirePhpExtensions('pcntl', 'posix');
+        Daemon::eventually('no earlier request waits', fn () => $this->other->status()['waiters'] === 0);
+        $this->other->acquireLock($this->name, 'holder', null, bound: true);
+        $extension = extension_loaded('coatcheck') ? ['-dextension=' . TestEnvironment::requireExtension()] : [];
+        $script = [__DIR__ . '/../Fixtures/exit_during_wait.php', Daemon::sharedSocket(), json_encode(static::OPTIONS), $this->name];
+        $process = proc_open([PHP_BINARY, ...$extension, '-dinclude_path=' . get_include_path(), ...$script], [['pipe', 'r'], ['pipe', 'w']], $pipes);
+        Daemon::eventually('the process waits', fn () => $this->other->status()['waiters'] === 1);
+        proc_terminate($process, SIGUSR1);
+        try {
+            Daemon::eventually('the wait is canceled', fn () => $this->other->status()['waiters'] === 0);
+        } finally {
+            fclose($pipes[0]);
+        }
+        self::assertSame('{"isHeld":true,"hasAsyncSignals":true}', stream_get_contents($pipes[1]));
+        proc_close($process);
     }
 
     public function testSlowSignalHandlerIsNotMistakenForAHungDaemon(): void

@@ -11,6 +11,7 @@ declare(strict_types=1);
 
 namespace {
     const SWOOLE_HOOK_UNIX = 8;
+    const SWOOLE_HOOK_SLEEP = 512;
     const SWOOLE_HOOK_ALL = 0x7fffffff;
     const SWOOLE_LOG_ERROR = 5;
     const SWOOLE_EVENT_WRITE = 1024;
@@ -27,6 +28,17 @@ namespace Swoole {
         public static function getHookFlags(): int
         {
             return self::$flags;
+        }
+    }
+
+    final class Event
+    {
+        public static function wait(): void
+        {
+            while (Coroutine::$fibers !== []) {
+                array_map(static fn (\Fiber $fiber) => $fiber->resume(), Coroutine::$fibers);
+                usleep(100);
+            }
         }
     }
 
@@ -78,10 +90,7 @@ namespace Swoole\Coroutine {
     function run(callable $run): void
     {
         Coroutine::create($run);
-        while (Coroutine::$fibers !== []) {
-            array_map(static fn (\Fiber $fiber) => $fiber->resume(), Coroutine::$fibers);
-            usleep(100);
-        }
+        \Swoole\Event::wait();
     }
 
     final class System
@@ -102,9 +111,14 @@ namespace Coatcheck\Client\Transport {
     use Swoole\Coroutine as SwooleCoroutine;
     use Swoole\Runtime;
 
-    function hooksApply(): bool
+    function hooksApply(int $hook = SWOOLE_HOOK_UNIX): bool
     {
-        return Runtime::$flags !== 0 && SwooleCoroutine::getCid() > 0;
+        return (Runtime::$flags & $hook) !== 0 && SwooleCoroutine::getCid() > 0;
+    }
+
+    function usleep(int $microseconds): void
+    {
+        hooksApply(SWOOLE_HOOK_SLEEP) ? SwooleCoroutine::sleep($microseconds / 1e6) : \usleep($microseconds);
     }
 
     function stream_socket_client(string $address, &$errno = null, &$error = null, ?float $timeout = null, int $flags = STREAM_CLIENT_CONNECT)

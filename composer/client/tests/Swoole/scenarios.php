@@ -11,10 +11,13 @@ declare(strict_types=1);
 namespace Coatcheck\Client\Transport;
 
 use Coatcheck\Client\Client;
+use Coatcheck\Client\ExceptionFactory;
 use Coatcheck\Client\Tests\Support\Daemon;
+use Coatcheck\ConnectionException;
 use Coatcheck\UnavailableException;
 use Swoole\Coroutine as Co;
 use Swoole\Coroutine\System;
+use Swoole\Event;
 
 use function Swoole\Coroutine\run;
 
@@ -141,6 +144,99 @@ echo json_encode(match ($scenario) {
         $lock = $client->lock('lock');
         return $reasonOf(static fn () => $lock->run(static fn () => Co::sleep(0.001)));
     }, hooks: 0),
+
+    'sleep hook' => $concurrently(3, static function (int $index) use ($client): bool {
+        $client->acquireLock('lock', "token$index", 60, 5);
+        Co::sleep(0.001);
+        return $client->releaseLock('lock', "token$index");
+    }, hooks: SWOOLE_HOOK_SLEEP),
+
+    'end request outside' => (static function () use ($client): array {
+        $held = [];
+        Co::create(static function () use ($client, &$held): void {
+            $client->acquireLock('running', 'token', null, bound: true);
+            Co::sleep(0.001);
+            $held[] = array_column($client->heldLocks(), 'name');
+        });
+        $client->acquireLock('outside', 'token', null, bound: true);
+        Client::endRequest();
+        Event::wait();
+        return $held;
+    })(),
+
+    'signals' => (static function () use ($client, $concurrently, $until): array {
+        pcntl_async_signals(true);
+        pcntl_signal(SIGUSR1, static fn () => throw new \DomainException());
+        $client->acquireLock('lock', 'holder', 60);
+        return $concurrently(2, static function (int $index) use ($client, $until): string {
+            try {
+                if ($index === 0) {
+                    $client->lock('lock')->run(static fn () => null);
+                    return 'granted';
+                }
+                $until(static fn () => $client->status()['waiters'] === 1);
+                posix_kill(getmypid(), SIGUSR1);
+                return 'not interrupted';
+            } catch (\DomainException) {
+                return 'interrupted';
+            } finally {
+                $client->releaseLock('lock', 'holder');
+            }
+        });
+    })(),
+
+    'interrupted waiter' => $concurrently(1, static function () use ($client, $until): array {
+        pcntl_async_signals(true);
+        pcntl_signal(SIGUSR1, static fn () => throw new \DomainException());
+        $client->set('key', 'value');
+        $client->acquireLock('lock', 'holder', 60);
+        $client->acquireLock('held', 'token', null, 1, bound: true);
+        Co::create(static function () use ($client, $until): void {
+            $until(static fn () => $client->status()['waiters'] === 1);
+            pcntl_async_signals(false); // so that the signal stays pending until the waiter resumes
+            posix_kill(getmypid(), SIGUSR1);
+            pcntl_async_signals(true);
+        });
+        try {
+            $client->acquireLock('lock', 'waiter', 60, 30);
+        } catch (\DomainException) {
+            $until(static fn () => $client->status()['waiters'] === 0);
+        }
+        return [$client->releaseLock('held', 'token'), $client->call('kv.get', ['key' => 'key']), $client->status()['waiters']];
+    }),
+
+    'descriptor limit' => $concurrently(1, static function () use ($client, $until): array {
+        $client->acquireLock('lock', 'holder', 60, 1);
+        $reasonsOfFailures = [];
+        $grants = 0;
+        // The autoloader needs a descriptor, too.
+        array_map(class_exists(...), [ConnectionException::class, ExceptionFactory::class, TransportException::class]);
+        $limit = count(scandir('/dev/fd')) + 25;
+        posix_setrlimit(POSIX_RLIMIT_NOFILE, $limit, $limit);
+        foreach (range(1, 50) as $index) {
+            Co::create(static function () use ($client, $index, &$reasonsOfFailures, &$grants): void {
+                try {
+                    $client->acquireLock('lock', "token$index", 60, 5);
+                    $grants += (int) $client->releaseLock('lock', "token$index");
+                } catch (ConnectionException $exception) {
+                    $reasonsOfFailures[] = $exception->getMessage();
+                }
+            });
+        }
+        $isReleased = $client->releaseLock('lock', 'holder');
+        $until(static function () use (&$reasonsOfFailures, &$grants): bool {
+            return count($reasonsOfFailures) + $grants === 50;
+        });
+        return [$isReleased, $grants > 10, str_contains($reasonsOfFailures[0], 'open files')];
+    }),
+
+    'burst' => (static function () use ($client, $concurrently): array {
+        $leader = $client->lock('leader', workerScoped: true);
+        $concurrently(1, static fn () => $leader->acquire());
+        $concurrently(40, static fn () => $client->lock('lock')->run(static fn () => Co::sleep(0.001)));
+        Daemon::eventually('surplus connections are closed', static fn () => $client->status()['connections'] < 21);
+        return [$leader->isHeld()];
+    })(),
 
     'functions' => $concurrently(1, static fn () => [
         $reasonOf(static fn () => coatcheck_call('lock.acquire', ['name' => 'lock', 'token' => 'token'])),

@@ -10,7 +10,7 @@ require __DIR__ . '/fake_daemon.inc';
 $rounds = (int) (getenv('COATCHECK_FUZZ_ROUNDS') ?: 400);
 $seed = (int) (getenv('COATCHECK_FUZZ_SEED') ?: 20261);
 new FakeServer(<<<'PHP'
-    const HOLDER = ['pid' => 7, 'sapi' => 'fpm', 'script' => '/a.php', 'held_ms' => 5];
+    const HOLDER = ['pid' => 7, 'sapi' => 'fpm', 'route' => '/a.php', 'held_ms' => 5];
     const OPENED = ['data' => 'n|i:1;', 'found' => true, 'fencing_token' => 7, 'locked' => true, 'waited_ms' => 0, 'holder' => HOLDER];
 
     function valid_response(array $request): string

@@ -9,7 +9,7 @@ require __DIR__ . '/support.inc';
 $daemon = new Daemon();
 use_coatcheck_sessions();
 start_session('visitor');
-echo preg_replace('~\S*/~', '', coatcheck_call('server.locks')[0]['holders'][0]['script'], 1), "\n";
+echo preg_replace('~\S*/~', '', coatcheck_call('server.locks')[0]['holders'][0]['route'], 1), "\n";
 session_write_close();
 ?>
 --EXPECT--

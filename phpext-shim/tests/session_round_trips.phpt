@@ -24,7 +24,7 @@ function print_requests(string $case): void
     foreach (array_slice($fake->messages(), $seen) as $message) {
         $seen++;
         if (is_array($message) && $message[2] !== 'hello') {
-            $params = array_diff_key($message[3], ['script' => 1, 'successor' => 1, 'lease_ms' => 1, 'wait_ms' => 1, 'policy' => 1]);
+            $params = array_diff_key($message[3], ['route' => 1, 'successor' => 1, 'lease_ms' => 1, 'wait_ms' => 1, 'policy' => 1]);
             if (isset($params['token'])) {
                 $tokens[] = $params['token'];
                 $params['token'] = preg_match('/^[0-9a-f]{32}$/D', $params['token']) ? count(array_unique($tokens)) : 'bad';

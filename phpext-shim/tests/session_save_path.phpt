@@ -23,7 +23,7 @@ foreach ($paths as $path) {
     session_write_close();
 }
 foreach ($fake->params('session.open') as $params) {
-    unset($params['token'], $params['script'], $params['id'], $params['same_request']);
+    unset($params['token'], $params['route'], $params['id'], $params['same_request']);
     echo json_encode($params), "\n";
 }
 foreach ($fake->params('session.commit') as $params) {

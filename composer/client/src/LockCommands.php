@@ -46,7 +46,7 @@ trait LockCommands
             'shared' => $shared,
             'slots' => $slots,
             'worker' => $workerScoped,
-            'script' => RequestContext::scriptName($script),
+            'route' => RequestContext::scriptName($script),
         ]) + array_filter(['weight' => $weight, 'owner' => $owner], static fn ($param) => $param !== null));
     }
 

@@ -34,7 +34,7 @@ final class LockTable
             $lock['bucket'] ?? '',
             $lock['name'] ?? '',
             $lock['waiters'] ?? 0,
-            implode("\n", array_map(static fn (array $h) => trim("pid {$h['pid']} " . ($h['script'] ?? '')), $holders)),
+            implode("\n", array_map(static fn (array $h) => trim("pid {$h['pid']} " . ($h['route'] ?? '')), $holders)),
             implode("\n", array_map(static fn (array $h) => self::formatDuration($h['held_ms'] ?? null), $holders)),
             implode("\n", array_map(static fn (array $h) => self::formatDuration($h['lease_left_ms'] ?? null), $holders)),
         ];

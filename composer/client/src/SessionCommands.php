@@ -31,7 +31,7 @@ trait SessionCommands
         }
         $params = SessionParams::identify($id, $prefix, copy: $copy) + $lock
             + array_filter([
-                'script' => RequestContext::scriptName($script),
+                'route' => RequestContext::scriptName($script),
                 'same_request' => $id === RequestContext::$createdSessionId,
             ]);
         $opened = SessionOpenResult::fromResponse($this->call('session.open', $params), $this->transport->socket());

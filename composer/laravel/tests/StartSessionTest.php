@@ -169,7 +169,7 @@ final class StartSessionTest extends LaravelTestCase
         $id = $this->serve(null, static fn () => null);
         $route = new Route(['GET'], '/reset/{secret}', static fn () => null);
         $this->handle($this->createApplication(), $this->request($id, $route, '/reset/s3cret'), function () use ($id): void {
-            self::assertSame('GET reset/{secret}', $this->findLock($id)['holders'][0]['script']);
+            self::assertSame('GET reset/{secret}', $this->findLock($id)['holders'][0]['route']);
         });
     }
 

@@ -78,7 +78,7 @@ final class Warnings
             'pid %d (%s, %s) has held the lock for %.1f s',
             $holder['pid'] ?? 0,
             ($holder['sapi'] ?? '') ?: 'unknown SAPI',
-            ($holder['script'] ?? '') ?: 'unknown script',
+            ($holder['route'] ?? '') ?: 'unknown script',
             ($holder['held_ms'] ?? 0) / 1000,
         );
         $waited = sprintf('timed out after %.1f s waiting for', $waitedSeconds);

@@ -27,7 +27,7 @@ final class HolderTest extends SessionTestCase
         $this->resumeHolder();
         $request->wait();
 
-        self::assertSame($script, $locks[0]['holders'][0]['script']);
+        self::assertSame($script, $locks[0]['holders'][0]['route']);
         self::assertStringNotContainsString('SECRET', json_encode([$locks, $report], JSON_THROW_ON_ERROR));
     }
 }

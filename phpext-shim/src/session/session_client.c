@@ -152,7 +152,7 @@ static void coat_put_script(coat_buffer *out)
 {
 	const char *script = SG(request_info).path_translated ? SG(request_info).path_translated : "";
 
-	coat_put_string(out, "script", script, MIN(strlen(script), COAT_SCRIPT_MAX));
+	coat_put_string(out, "route", script, MIN(strlen(script), COAT_SCRIPT_MAX));
 }
 
 static void coat_describe_holder(coat_session *session, coat_cursor response)
@@ -166,7 +166,7 @@ static void coat_describe_holder(coat_session *session, coat_cursor response)
 		return;
 	}
 	coat_map_copy_string(holder, "sapi", sapi, sizeof(sapi));
-	coat_map_copy_string(holder, "script", script, sizeof(script));
+	coat_map_copy_string(holder, "route", script, sizeof(script));
 	snprintf(session->holder, sizeof(session->holder), "pid " ZEND_LONG_FMT " (%s, %s) has held the lock for %.1f s",
 		(zend_long)coat_map_get(holder, "pid", COAT_INT).number, sapi[0] ? sapi : "unknown SAPI",
 		script[0] ? script : "unknown script", (double)coat_map_get(holder, "held_ms", COAT_INT).number / 1000);

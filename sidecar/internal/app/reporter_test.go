@@ -139,18 +139,18 @@ func checkDetailsListsHoldersAndWaiters(t *testing.T, a *App, holder *client.Cli
 	}
 	mustCall(t, holder, "kv.set", "key", "k", "value", "v", "bucket", "pages")
 	mustCall(t, holder, "session.commit", "id", "abcdefSECRET", "data", "x", "ttl_ms", 60_000)
-	mustCall(t, holder, "session.open", "id", "abcdefSECRET", "token", "t", "script", "/srv/cart.php")
+	mustCall(t, holder, "session.open", "id", "abcdefSECRET", "token", "t", "route", "/srv/cart.php")
 	done := make(chan error)
 	go func() {
 		_, err := waiter.Call(t.Context(), "session.open", wire.Pairs{
-			{Key: "id", Value: "abcdefSECRET"}, {Key: "token", Value: "u"}, {Key: "wait_ms", Value: 60_000}, {Key: "script", Value: "/srv/pay.php"},
+			{Key: "id", Value: "abcdefSECRET"}, {Key: "token", Value: "u"}, {Key: "wait_ms", Value: 60_000}, {Key: "route", Value: "/srv/pay.php"},
 		})
 		done <- err
 	}()
 	waitFor(t, "the second client waits", func() bool { return a.backend.locker.Waiting() == 1 })
 	o := fetchDetails(t, a)
-	if len(o.Details.Locks) != status.MaxLocks || o.Locks != 2*status.MaxLocks+1 || o.Details.Locks[0].Name != string(command.HandleOf("abcdefSECRET")) || o.Details.Locks[0].Holder.Script != "/srv/cart.php" || o.Details.Locks[0].Waiting != 1 ||
-		len(o.Details.Locks[0].Waiters) != 1 || o.Details.Locks[0].Waiters[0].Script != "/srv/pay.php" || o.Waiters != 1 || o.Sessions != 1 {
+	if len(o.Details.Locks) != status.MaxLocks || o.Locks != 2*status.MaxLocks+1 || o.Details.Locks[0].Name != string(command.HandleOf("abcdefSECRET")) || o.Details.Locks[0].Holder.Route != "/srv/cart.php" || o.Details.Locks[0].Waiting != 1 ||
+		len(o.Details.Locks[0].Waiters) != 1 || o.Details.Locks[0].Waiters[0].Route != "/srv/pay.php" || o.Waiters != 1 || o.Sessions != 1 {
 		t.Errorf("report = %+v, want the contended session first, with its holder and waiter", o)
 	}
 	for _, l := range o.Details.Locks[1:] {

@@ -37,7 +37,7 @@ type boundLock struct {
 	shared bool
 	slots  int // maximum number of holders; 0 if unlimited
 	lease  time.Duration
-	script string // identifies the holder in listings
+	route  string // identifies the holder in listings
 
 	client       *client.Client
 	liveness     client.Liveness
@@ -110,7 +110,7 @@ func (l *boundLock) sendAcquire(ctx context.Context, wait time.Duration) error {
 	sentAt := time.Now()
 	params := append(l.baseParams(),
 		pair("bound", true), pair("shared", l.shared), pair("lease_ms", l.lease.Milliseconds()),
-		pair("wait_ms", wait.Milliseconds()), pair("script", l.script))
+		pair("wait_ms", wait.Milliseconds()), pair("route", l.route))
 	if l.slots > 0 {
 		params = append(params, pair("slots", l.slots))
 	}
@@ -135,7 +135,7 @@ func wrapAcquireError(lock string, err error) error {
 		if holder, ok := d.Value.(map[string]any); ok && d.Key == "holder" {
 			r := row(holder)
 			description = fmt.Sprintf("held by PID %d (%s %s) for %s", r.getInt("pid"),
-				formatName(r.getString("sapi")), formatName(r.getString("script")), formatMillis(r.getInt("held_ms")))
+				formatName(r.getString("sapi")), formatName(r.getString("route")), formatMillis(r.getInt("held_ms")))
 		}
 	}
 	return &exitError{exitBusy, fmt.Errorf("lock %s is busy: %s", quoteIfNeeded(lock), description)}

@@ -55,7 +55,7 @@ help exit-codes" for the full list.`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			r.name = args[0]
 			r.token = newToken()
-			r.script = args[1]
+			r.route = args[1]
 			return r.run(cmd, args[1:])
 		},
 	}

@@ -71,7 +71,7 @@ session's handle.`,
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			show := func(w io.Writer) error {
-				return l.printList(cmd, w, "server.locks", nil, "KIND:kind,NAME:name,BUCKET:bucket,MODE:mode,PID:pid,SAPI:sapi,SCRIPT:script,"+
+				return l.printList(cmd, w, "server.locks", nil, "KIND:kind,NAME:name,BUCKET:bucket,MODE:mode,PID:pid,SAPI:sapi,ROUTE:route,"+
 					"HELD:held_ms,LEASE:lease_left_ms,WAITERS:waiters,FENCING TOKEN:fencing_token")
 			}
 			if watch {

@@ -11,7 +11,7 @@ import (
 type ClientInfo struct {
 	PID        int    `cbor:"1,keyasint,omitzero"` // as reported by the kernel
 	SAPI       string `cbor:"2,keyasint,omitzero"` // PHP SAPI or program name
-	Script     string `cbor:"3,keyasint,omitzero"` // path of the running script
+	Route      string `cbor:"3,keyasint,omitzero"` // route name or script; untrusted
 	LivenessID int64  `cbor:"4,keyasint,omitzero"` // see package liveness; 0 if none
 }
 

@@ -19,7 +19,7 @@ func BenchmarkSessionCycle(b *testing.B) {
 		Claim: command.Claim{
 			Token:  []byte("0123456789abcdef0123456789abcdef"),
 			Lease:  30 * time.Second,
-			Client: &command.ClientInfo{PID: 1234, SAPI: "fpm-fcgi", Script: "/index.php"},
+			Client: &command.ClientInfo{PID: 1234, SAPI: "fpm-fcgi", Route: "/index.php"},
 		},
 	}
 	commit := &command.SessionCommit{

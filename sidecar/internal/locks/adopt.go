@@ -134,7 +134,7 @@ func (l *Locker) releaseAdopted(ctx context.Context, a *adoptedLock) error {
 	if r.Applied {
 		l.cfg.Metrics.Abandoned.Inc()
 		l.cfg.Log.Info("released lock abandoned during daemon downtime",
-			"lock", a.logValue(), "tenant", a.keyspace.Tenant, "pid", a.holder.Client.PID, "script", a.holder.Client.Script)
+			"lock", a.logValue(), "tenant", a.keyspace.Tenant, "pid", a.holder.Client.PID, "route", a.holder.Client.Route)
 	}
 	return nil
 }

@@ -417,7 +417,7 @@ func (h *heldLock) logAttrs() []any {
 		"held", time.Since(h.acquiredAt).Round(time.Millisecond).String(),
 	}
 	if h.client != nil {
-		attrs = append(attrs, "pid", h.client.PID, "script", h.client.Script)
+		attrs = append(attrs, "pid", h.client.PID, "route", h.client.Route)
 	}
 	return attrs
 }

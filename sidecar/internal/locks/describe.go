@@ -10,7 +10,7 @@ func DescribeHolder(h *command.Holder, now int64) wire.Holder {
 	return wire.Holder{
 		PID:          h.Client.PID,
 		SAPI:         h.Client.SAPI,
-		Script:       h.Client.Script,
+		Route:        h.Client.Route,
 		HeldMillis:   max(0, now-h.Since),
 		FencingToken: h.FencingToken,
 	}

@@ -126,7 +126,7 @@ func session(token string) *command.SessionOpen {
 		Claim: command.Claim{
 			Token:  []byte(token),
 			Lease:  30 * time.Second,
-			Client: &command.ClientInfo{PID: 7, Script: token + ".php"},
+			Client: &command.ClientInfo{PID: 7, Route: token + ".php"},
 		},
 	}
 }
@@ -473,7 +473,7 @@ func TestRenew_StopsAtMaxHold(t *testing.T) {
 			if n := check.Metric(f.t, f.reg, "coatcheck_locks_lost_total"); n != 1 || f.locker.Held() != 1 {
 				t.Errorf("lost = %v, held = %d; want 1, 1", n, f.locker.Held())
 			}
-			if log := f.log.String(); !strings.Contains(log, "lock lost") || !strings.Contains(log, "script=a.php") || !strings.Contains(log, "pid=7") {
+			if log := f.log.String(); !strings.Contains(log, "lock lost") || !strings.Contains(log, "route=a.php") || !strings.Contains(log, "pid=7") {
 				t.Errorf("the log does not identify the holder of the lost lock: %s", log)
 			}
 		})

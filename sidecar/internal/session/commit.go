@@ -59,6 +59,6 @@ func ReportCommit(log *slog.Logger, metrics *Metrics, client *command.ClientInfo
 }
 
 func logAttrs(client *command.ClientInfo, cmd *command.SessionCommit, more ...any) []any {
-	attrs := []any{"session", command.HandleOf(cmd.Key), "tenant", cmd.Keyspace.Tenant, "pid", client.PID, "script", client.Script}
+	attrs := []any{"session", command.HandleOf(cmd.Key), "tenant", cmd.Keyspace.Tenant, "pid", client.PID, "route", client.Route}
 	return append(attrs, more...)
 }

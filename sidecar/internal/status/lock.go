@@ -44,13 +44,13 @@ func (l Lock) Scope() string {
 type Process struct {
 	PID       int    `json:"pid"`
 	SAPI      string `json:"sapi"`
-	Script    string `json:"script"`
+	Route     string `json:"route"`
 	ElapsedMS int64  `json:"elapsed_ms"` // time spent holding or waiting
 }
 
 // NewProcess describes a client that has been holding or waiting for elapsedMS.
 func NewProcess(client command.ClientInfo, elapsedMS int64) Process {
-	return Process{PID: client.PID, SAPI: client.SAPI, Script: client.Script, ElapsedMS: elapsedMS}
+	return Process{PID: client.PID, SAPI: client.SAPI, Route: client.Route, ElapsedMS: elapsedMS}
 }
 
 // NewLock describes a held lock by its first holder, without waiters. now is the store's time.

@@ -52,7 +52,7 @@ const clientInfoSize = int64(unsafe.Sizeof(command.ClientInfo{}))
 // cost estimates the memory that h references, excluding the struct itself.
 func (h *lockHolder) cost(nameLen int) int64 {
 	cost := allocSize(len(h.token)) + allocSize(len(h.owner)) + clientInfoSize
-	cost += allocSize(len(h.client.SAPI)) + allocSize(len(h.client.Script))
+	cost += allocSize(len(h.client.SAPI)) + allocSize(len(h.client.Route))
 	if h.bound {
 		cost += boundLockOverhead + allocSize(nameLen)
 	}

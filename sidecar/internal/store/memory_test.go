@@ -125,7 +125,7 @@ func TestMemory_ChargesEachSharedHolder(t *testing.T) {
 			Header: forKey("l"),
 			Claim: command.Claim{
 				Token:  fmt.Appendf(nil, "%0200d", i),
-				Client: &command.ClientInfo{Script: strings.Repeat("s", 1000)},
+				Client: &command.ClientInfo{Route: strings.Repeat("s", 1000)},
 			},
 			Shared: true,
 		}
@@ -301,8 +301,8 @@ func TestMemory_EstimateMatchesHeapUsage(t *testing.T) {
 			Claim: command.Claim{
 				Token: fmt.Appendf(nil, "%032d", i),
 				Client: &command.ClientInfo{
-					SAPI:   strings.Clone("fpm-fcgi"),
-					Script: fmt.Sprintf("/srv/www/shop/%0100d.php", i),
+					SAPI:  strings.Clone("fpm-fcgi"),
+					Route: fmt.Sprintf("/srv/www/shop/%0100d.php", i),
 				},
 			},
 			Shared: true,

@@ -103,7 +103,7 @@ func encodeHolder(m *pb.Body, h *lockHolder) {
 	m.HolderRevoked = h.revoked
 	m.ClientPid = int64(h.client.PID)
 	m.ClientSapi = bytesOf(h.client.SAPI)
-	m.ClientScript = bytesOf(h.client.Script)
+	m.ClientRoute = bytesOf(h.client.Route)
 	m.ClientLivenessId = h.client.LivenessID
 }
 
@@ -227,7 +227,7 @@ func decodeHolder(m *pb.Body) lockHolder {
 		client: &command.ClientInfo{
 			PID:        int(m.ClientPid),
 			SAPI:       string(m.ClientSapi),
-			Script:     string(m.ClientScript),
+			Route:      string(m.ClientRoute),
 			LivenessID: m.ClientLivenessId,
 		},
 	}

@@ -31,7 +31,7 @@ func randomCommand(rnd *rand.Rand, op command.Op, now int64) command.Command {
 		"If": rnd.IntN(5), "MustExist": rnd.IntN(5) == 0, "KeepTTL": rnd.IntN(2) == 0,
 		"Release": rnd.IntN(2) == 0, "Touch": rnd.IntN(4) == 0, "Shared": rnd.IntN(2) == 0, "Bound": rnd.IntN(2) == 0,
 		"Client": &command.ClientInfo{
-			PID: rnd.IntN(9), SAPI: "cli", Script: "x.php", LivenessID: now & 1 << 50,
+			PID: rnd.IntN(9), SAPI: "cli", Route: "x.php", LivenessID: now & 1 << 50,
 		},
 		"FencingToken": uint64(now)<<logicalBits + rnd.Uint64N(3),
 		"Label":        [][]byte{nil, {}, []byte("user:1"), []byte("user:2")}[rnd.IntN(4)],
@@ -213,7 +213,7 @@ func TestSnapshot_SplitsLargeEntries(t *testing.T) {
 	for limit, c := range map[int]command.Command{
 		2000: &command.LockAcquire{
 			Claim: command.Claim{
-				Client: &command.ClientInfo{Script: string(bytes.Repeat([]byte("x"), 1000))},
+				Client: &command.ClientInfo{Route: string(bytes.Repeat([]byte("x"), 1000))},
 			},
 			Shared: true,
 		},

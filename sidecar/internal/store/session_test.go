@@ -18,7 +18,7 @@ func (fx *fixture) open(id, token string, lease int64) openReply {
 		Claim: command.Claim{
 			Token:  []byte(token),
 			Lease:  millis(lease),
-			Client: &command.ClientInfo{PID: 7, Script: token + ".php"},
+			Client: &command.ClientInfo{PID: 7, Route: token + ".php"},
 		},
 		ReadIfBusy: true,
 	})
@@ -89,7 +89,7 @@ func TestOpen_BusyReturnsDataHolderAndFencingToken(t *testing.T) {
 		t.Errorf("contended open = %+v, want Busy with data", r)
 	}
 	if h := r.Response.Holder; h == nil || h.Token != "a" || h.Client.PID != 7 ||
-		h.Client.Script != "a.php" || h.Since != fx.now-100 || h.FencingToken != a.Response.FencingToken {
+		h.Client.Route != "a.php" || h.Since != fx.now-100 || h.FencingToken != a.Response.FencingToken {
 		t.Errorf("unexpected holder %+v", r.Response.Holder)
 	}
 	if r.Response.FencingToken <= a.Response.FencingToken {

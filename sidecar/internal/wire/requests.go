@@ -105,7 +105,8 @@ type SessionOpenRequest struct {
 	LeaseMillis int64  `wire:"lease_ms"`
 	WaitMillis  int64  `wire:"wait_ms"`
 	Policy      []byte `wire:"policy"`
-	Script      []byte `wire:"script"`
+	Route       []byte `wire:"route"`
+	Framework   []byte `wire:"framework"`
 	SameRequest bool   `wire:"same_request"`
 }
 
@@ -126,6 +127,7 @@ type SessionCommitRequest struct {
 	MergeKeys    []byte `wire:"merge_keys"`
 	LabelKey     []byte `wire:"label_key"`
 	Successor    bool   `wire:"successor"`
+	Bookkeeping  bool   `wire:"bookkeeping"`
 }
 
 // SessionLockRequest releases or checks the session lock that Token holds.
@@ -182,7 +184,8 @@ type LockAcquireRequest struct {
 	Slots       int64  `wire:"slots"`
 	Weight      int64  `wire:"weight"`
 	Owner       []byte `wire:"owner"`
-	Script      []byte `wire:"script"`
+	Route       []byte `wire:"route"`
+	Framework   []byte `wire:"framework"`
 	Worker      bool   `wire:"worker"`
 }
 

@@ -190,7 +190,7 @@ func (r SessionRow) Encode(w *Writer) { w.writeValue(r) }
 type Holder struct {
 	PID          int    `json:"pid"`
 	SAPI         string `json:"sapi"`
-	Script       string `json:"script"`
+	Route        string `json:"route"`
 	HeldMillis   int64  `json:"held_ms"`
 	FencingToken uint64 `json:"fencing_token"`
 }

@@ -10,7 +10,7 @@ import (
 
 // The encoders that are written by hand must agree with the tags, which clients decode by.
 func TestResponses_MatchTheirTags(t *testing.T) {
-	holder := Holder{PID: 1, SAPI: "cli", Script: "/a.php", HeldMillis: 2, FencingToken: 3}
+	holder := Holder{PID: 1, SAPI: "cli", Route: "/a.php", HeldMillis: 2, FencingToken: 3}
 	for _, resp := range []Response{
 		SessionOpenResponse{Data: []byte{}, Found: true},
 		SessionOpenResponse{Data: []byte{}, Locked: true, Copy: 1},

@@ -35,7 +35,7 @@ func TestStatusPage_ShowsAndReleasesLock(t *testing.T) {
 	d := harness.StartDaemon(t, "")
 	p := openTab(t, startAdminProxy(t, d))
 	p.waitForText("No locks are held.")
-	d.Dial("s").MustCall("lock.acquire", "name", "nightly-report", "token", "t", "script", "/srv/index.php /report")
+	d.Dial("s").MustCall("lock.acquire", "name", "nightly-report", "token", "t", "route", "/srv/index.php /report")
 	p.waitForText("nightly-report") // without a reload
 	p.waitForText("/report")
 	p.evaluate("document.querySelector('a.action').focus()")
@@ -108,7 +108,7 @@ func (p *tab) assertReadable() {
 
 func TestStatusPage_IsReadable(t *testing.T) {
 	d := harness.StartDaemon(t, "memory.limit = '1MiB'\n")
-	d.Dial("s").MustCall("lock.acquire", "name", "nightly-report", "token", "t", "script", "/srv/index.php /report")
+	d.Dial("s").MustCall("lock.acquire", "name", "nightly-report", "token", "t", "route", "/srv/index.php /report")
 	p := openTab(t, startAdminProxy(t, d))
 	p.waitForText("nightly-report")
 	p.waitForText("A standalone daemon")

@@ -18,7 +18,7 @@ type lock struct {
 	Waiters int
 	Holders []struct {
 		PID          int
-		Script       string
+		Route        string
 		FencingToken uint64 `json:"fencing_token"`
 		HeldMs       int64  `json:"held_ms"`
 		Token        string
@@ -52,7 +52,7 @@ func (sh *shell) openSession(id, prefix string, commit bool) {
 	sh.t.Helper()
 	c := sh.Dial("s")
 	params := []any{"id", id, "prefix", prefix, "token", "t-" + id}
-	opened := c.MustCall("session.open", append(params, "script", "/srv/www/cart.php")...)
+	opened := c.MustCall("session.open", append(params, "route", "/srv/www/cart.php")...)
 	if commit {
 		c.MustCall("session.commit", append(params, "fencing_token", harness.Field(sh.t, opened, "fencing_token"),
 			"data", "cart|i:1;", "ttl_ms", 1_430_000, "release", true)...)

@@ -56,7 +56,7 @@ func TestLockFailures_AreReportedWithoutSecrets(t *testing.T) {
 		harness.Must(t, json.Unmarshal([]byte(lines[0]), &line))
 		require(t, line["level"] == "WARN" && line["session"] == harness.SessionHandle(v.id) &&
 			line["pid"] == float64(tc.pid) &&
-			strings.HasSuffix(fmt.Sprint(line["script"]), "/count.php") &&
+			strings.HasSuffix(fmt.Sprint(line["route"]), "/count.php") &&
 			strings.Contains(lines[0], tc.detail), "unexpected log line: %s", lines[0])
 	}
 	output += s.Log()

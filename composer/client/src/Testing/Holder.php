@@ -32,7 +32,7 @@ final class Holder
         return [
             'pid' => getmypid(),
             'sapi' => PHP_SAPI,
-            'script' => $this->script,
+            'route' => $this->script,
             'held_ms' => $nowMs - $this->acquiredAtMs,
             'fencing_token' => $this->fencingToken,
             'bound' => $this->isBound,

@@ -32,7 +32,7 @@ final class Parameters
         'kv.scan' => [[], ['starts_with', 'cursor', 'count']],
         'kv.flush' => [[], ['by_prefix']],
         'kv.wait' => [['key'], ['version', 'timeout_ms']],
-        'lock.acquire' => [['name', 'token'], ['owner', 'lease_ms', 'wait_ms', 'bound', 'shared', 'slots', 'weight', 'script', 'worker']],
+        'lock.acquire' => [['name', 'token'], ['owner', 'lease_ms', 'wait_ms', 'bound', 'shared', 'slots', 'weight', 'route', 'framework', 'worker']],
         'lock.renew' => [['name', 'token'], ['lease_ms', 'bound', 'worker']],
         'lock.release' => [['name', 'token'], []],
         'lock.info' => [['name'], ['token']],

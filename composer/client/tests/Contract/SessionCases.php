@@ -44,7 +44,7 @@ trait SessionCases
         $this->other->openSession($id, $token, script: '/srv/holder.php');
         $readonly = $this->client->openSession($id, Token::random(), policy: 'readonly');
         self::assertFalse($readonly->isLocked);
-        self::assertSame('/srv/holder.php', $readonly->holder['script']);
+        self::assertSame('/srv/holder.php', $readonly->holder['route']);
         self::assertTrue($this->other->releaseSession($id, $token));
         $this->other->openSession($id, $token);
         Thrown::by(fn () => $this->client->openSession($id, Token::random()), BusyException::class);

@@ -329,7 +329,7 @@ final class CoatcheckSessionHandler extends AbstractSessionHandler
             'timed out after %.1f s; pid %d (%s) has held the lock for %.1f s. Continuing %s',
             $opened->waitedSeconds,
             $holder['pid'] ?? 0,
-            $holder['script'] ?? '',
+            $holder['route'] ?? '',
             ($holder['held_ms'] ?? 0) / 1000,
             $this->options->lockFailure === 'readonly'
                 ? 'in read-only mode'

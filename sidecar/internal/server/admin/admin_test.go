@@ -129,7 +129,7 @@ func TestList_LocksAndSessions(t *testing.T) {
 	if len(f.getRows("/v1/locks")) != 0 || len(f.getRows("/v1/sessions")) != 0 {
 		t.Error("listings of an empty store are not empty")
 	}
-	holderInfo := &command.ClientInfo{PID: 42, SAPI: "fpm-fcgi", Script: "/srv/a.php"}
+	holderInfo := &command.ClientInfo{PID: 42, SAPI: "fpm-fcgi", Route: "/srv/a.php"}
 	f.execute(&command.SessionCommit{Header: command.Header{Key: []byte("abcdefSECRET")}, Value: []byte("12345"), TTLMillis: 60_000})
 	f.execute(&command.SessionOpen{
 		Header: command.Header{Key: []byte("abcdefSECRET")},
@@ -155,7 +155,7 @@ func TestList_LocksAndSessions(t *testing.T) {
 		t.Errorf("the named lock: %v", l)
 	}
 	holder := s["holders"].([]any)[0].(map[string]any)
-	if holder["token"] != nil || holder["pid"] != 42.0 || holder["sapi"] != "fpm-fcgi" || holder["script"] != "/srv/a.php" || holder["bound"] != true || holder["fencing_token"].(float64) <= 0 {
+	if holder["token"] != nil || holder["pid"] != 42.0 || holder["sapi"] != "fpm-fcgi" || holder["route"] != "/srv/a.php" || holder["bound"] != true || holder["fencing_token"].(float64) <= 0 {
 		t.Errorf("the holder: %v", holder)
 	}
 	if left, ok := holder["lease_left_ms"].(float64); !ok || left <= 0 || left > 30_000 {

@@ -28,7 +28,7 @@ func (f *fixture) report(ctx context.Context, _ status.Query) status.Report {
 	for _, l := range cmd.Response.Locks {
 		lock := status.NewLock(l, r.Now)
 		lock.Waiting = 5
-		lock.Waiters = []status.Process{{PID: 77, Script: "/srv/waits.php"}}
+		lock.Waiters = []status.Process{{PID: 77, Route: "/srv/waits.php"}}
 		report.Details.Locks = append(report.Details.Locks, lock)
 	}
 	return report
@@ -56,7 +56,7 @@ func (f *fixture) lock(session bool, name, token string) {
 		Claim: command.Claim{
 			Token:  []byte(token),
 			Lease:  60 * time.Second,
-			Client: &command.ClientInfo{PID: 42, SAPI: "fpm-fcgi", Script: `/srv/<script>alert(1)</script>.php`},
+			Client: &command.ClientInfo{PID: 42, SAPI: "fpm-fcgi", Route: `/srv/<script>alert(1)</script>.php`},
 		},
 	}
 	if session {

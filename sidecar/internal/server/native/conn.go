@@ -311,9 +311,9 @@ func (c *conn) executeChecked(cmd command.Command) (command.Result, error) {
 func (c *conn) clientInfoFor(script []byte) *command.ClientInfo {
 	const maxScriptLen = 1 << 10
 	script = script[:min(len(script), maxScriptLen)]
-	if string(script) != c.clientInfo.Script {
+	if string(script) != c.clientInfo.Route {
 		info := *c.clientInfo
-		info.Script = string(script)
+		info.Route = string(script)
 		c.clientInfo = &info
 	}
 	return c.clientInfo

@@ -19,7 +19,7 @@ func lockAcquire(c *conn, req wire.LockAcquireRequest) (wire.LockAcquireResponse
 		Header: c.header(req.Bucket, req.Name),
 		Claim: command.Claim{
 			Token: req.Token, Lease: locks.Milliseconds(req.LeaseMillis),
-			Bound: req.Bound, Client: c.clientInfoFor(req.Script),
+			Bound: req.Bound, Client: c.clientInfoFor(req.Route),
 		},
 		Shared: shared,
 		Slots:  int(req.Slots),

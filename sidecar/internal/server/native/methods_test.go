@@ -132,7 +132,7 @@ func TestKV_Rejections(t *testing.T) {
 
 func TestSession_Lifecycle(t *testing.T) {
 	cli := startServer(t, nil).connect()
-	o := cli.mustCall("session.open", "id", "abc", "token", "t1", "script", "/a.php")
+	o := cli.mustCall("session.open", "id", "abc", "token", "t1", "route", "/a.php")
 	if formatResult(field(t, o, "data")) != "" || field(t, o, "found") != false || field(t, o, "locked") != true {
 		t.Fatalf("the first open: %v", o)
 	}

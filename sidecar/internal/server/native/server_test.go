@@ -363,8 +363,8 @@ func TestLog_OmitsSecrets(t *testing.T) {
 	const id, token, data = "abcdefSESSIONIDINFULL", "012345TOKENINFULL", "DATAINFULL"
 	a := srv.connect()
 	b := srv.connect()
-	fencingToken := field(t, a.mustCall("session.open", "id", id, "token", token, "script", "/a.php"), "fencing_token")
-	b.mustFail(wire.Busy, "", "session.open", "id", id, "token", "999999"+token, "wait_ms", 1, "script", "/b.php")
+	fencingToken := field(t, a.mustCall("session.open", "id", id, "token", token, "route", "/a.php"), "fencing_token")
+	b.mustFail(wire.Busy, "", "session.open", "id", id, "token", "999999"+token, "wait_ms", 1, "route", "/b.php")
 	b.mustCall("session.destroy", "id", id)
 	a.mustFail(wire.Refused, "destroyed", "session.commit", "id", id, "token", token, "fencing_token", fencingToken, "data", data, "ttl_ms", 60_000)
 	a.mustCall("lock.acquire", "name", "name", "token", token, "bound", true)
@@ -383,7 +383,7 @@ func TestLog_OmitsSecrets(t *testing.T) {
 			t.Errorf("the log leaks %s:\n%s", secret, log)
 		}
 	}
-	for _, want := range []string{"failed to acquire session lock", "holder_script=/a.php", "session write rejected", "reason=destroyed", "lock released by force", handleOf(id)} {
+	for _, want := range []string{"failed to acquire session lock", "holder_route=/a.php", "session write rejected", "reason=destroyed", "lock released by force", handleOf(id)} {
 		if !strings.Contains(log, want) {
 			t.Errorf("the log does not contain %q:\n%s", want, log)
 		}

@@ -60,7 +60,7 @@ func sessionOpen(c *conn, req wire.SessionOpenRequest) (wire.SessionOpenResponse
 	cmd := &c.reused.open
 	*cmd = command.SessionOpen{
 		Header:      header,
-		Claim:       command.Claim{Token: req.Token, Lease: locks.Milliseconds(req.LeaseMillis), Client: c.clientInfoFor(req.Script)},
+		Claim:       command.Claim{Token: req.Token, Lease: locks.Milliseconds(req.LeaseMillis), Client: c.clientInfoFor(req.Route)},
 		ReadIfBusy:  readIfBusy,
 		SameRequest: req.SameRequest,
 		Wait:        locks.Milliseconds(req.WaitMillis),
@@ -98,11 +98,11 @@ func openResponse(res *acquireResult) wire.SessionOpenResponse {
 // logBusy logs a failed session lock acquisition, identifying both the waiter and the holder.
 func (c *conn) logBusy(id string, client *command.ClientInfo, res acquireResult) {
 	attrs := []any{
-		"session", command.HandleOf(id), "tenant", c.s.cfg.Tenant.Name, "pid", client.PID, "script", client.Script,
+		"session", command.HandleOf(id), "tenant", c.s.cfg.Tenant.Name, "pid", client.PID, "route", client.Route,
 		"waited", res.waited.Round(time.Millisecond).String(), "waiters", res.waiters,
 	}
 	if holder := res.cmd.LockGrant().Holder; holder != nil {
-		attrs = append(attrs, "holder_pid", holder.Client.PID, "holder_script", holder.Client.Script)
+		attrs = append(attrs, "holder_pid", holder.Client.PID, "holder_route", holder.Client.Route)
 	}
 	c.s.net.Log.Warn("failed to acquire session lock", attrs...)
 }

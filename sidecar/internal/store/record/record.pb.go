@@ -43,7 +43,7 @@ type Body struct {
 	HolderRevoked      bool                   `protobuf:"varint,16,opt,name=holder_revoked,json=holderRevoked,proto3" json:"holder_revoked,omitempty"`
 	ClientPid          int64                  `protobuf:"varint,17,opt,name=client_pid,json=clientPid,proto3" json:"client_pid,omitempty"`
 	ClientSapi         []byte                 `protobuf:"bytes,18,opt,name=client_sapi,json=clientSapi,proto3" json:"client_sapi,omitempty"`
-	ClientScript       []byte                 `protobuf:"bytes,19,opt,name=client_script,json=clientScript,proto3" json:"client_script,omitempty"`
+	ClientRoute        []byte                 `protobuf:"bytes,19,opt,name=client_route,json=clientRoute,proto3" json:"client_route,omitempty"`
 	ClientLivenessId   int64                  `protobuf:"varint,20,opt,name=client_liveness_id,json=clientLivenessId,proto3" json:"client_liveness_id,omitempty"`
 	LastFencingToken   uint64                 `protobuf:"varint,12,opt,name=last_fencing_token,json=lastFencingToken,proto3" json:"last_fencing_token,omitempty"`
 	DataRevision       uint64                 `protobuf:"varint,13,opt,name=data_revision,json=dataRevision,proto3" json:"data_revision,omitempty"`
@@ -203,9 +203,9 @@ func (x *Body) GetClientSapi() []byte {
 	return nil
 }
 
-func (x *Body) GetClientScript() []byte {
+func (x *Body) GetClientRoute() []byte {
 	if x != nil {
-		return x.ClientScript
+		return x.ClientRoute
 	}
 	return nil
 }
@@ -465,7 +465,7 @@ var File_record_proto protoreflect.FileDescriptor
 
 const file_record_proto_rawDesc = "" +
 	"\n" +
-	"\frecord.proto\x12\x10coatcheck.record\"\x8c\v\n" +
+	"\frecord.proto\x12\x10coatcheck.record\"\x8a\v\n" +
 	"\x04Body\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\fR\x06tenant\x12\x16\n" +
 	"\x06bucket\x18\x02 \x01(\fR\x06bucket\x12\x10\n" +
@@ -485,8 +485,8 @@ const file_record_proto_rawDesc = "" +
 	"\n" +
 	"client_pid\x18\x11 \x01(\x03R\tclientPid\x12\x1f\n" +
 	"\vclient_sapi\x18\x12 \x01(\fR\n" +
-	"clientSapi\x12#\n" +
-	"\rclient_script\x18\x13 \x01(\fR\fclientScript\x12,\n" +
+	"clientSapi\x12!\n" +
+	"\fclient_route\x18\x13 \x01(\fR\vclientRoute\x12,\n" +
 	"\x12client_liveness_id\x18\x14 \x01(\x03R\x10clientLivenessId\x12,\n" +
 	"\x12last_fencing_token\x18\f \x01(\x04R\x10lastFencingToken\x12#\n" +
 	"\rdata_revision\x18\r \x01(\x04R\fdataRevision\x12)\n" +

@@ -255,10 +255,10 @@ func (m *Body) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i--
 		dAtA[i] = 0xa0
 	}
-	if len(m.ClientScript) > 0 {
-		i -= len(m.ClientScript)
-		copy(dAtA[i:], m.ClientScript)
-		i = protohelpers.EncodeVarint(dAtA, i, uint64(len(m.ClientScript)))
+	if len(m.ClientRoute) > 0 {
+		i -= len(m.ClientRoute)
+		copy(dAtA[i:], m.ClientRoute)
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(len(m.ClientRoute)))
 		i--
 		dAtA[i] = 0x1
 		i--
@@ -517,7 +517,7 @@ func (m *Body) SizeVT() (n int) {
 	if l > 0 {
 		n += 2 + l + protohelpers.SizeOfVarint(uint64(l))
 	}
-	l = len(m.ClientScript)
+	l = len(m.ClientRoute)
 	if l > 0 {
 		n += 2 + l + protohelpers.SizeOfVarint(uint64(l))
 	}
@@ -1093,7 +1093,7 @@ func (m *Body) UnmarshalVTUnsafe(dAtA []byte) error {
 			iNdEx = postIndex
 		case 19:
 			if wireType != 2 {
-				return fmt.Errorf("proto: wrong wireType = %d for field ClientScript", wireType)
+				return fmt.Errorf("proto: wrong wireType = %d for field ClientRoute", wireType)
 			}
 			var byteLen int
 			for shift := uint(0); ; shift += 7 {
@@ -1120,7 +1120,7 @@ func (m *Body) UnmarshalVTUnsafe(dAtA []byte) error {
 			if postIndex > l {
 				return io.ErrUnexpectedEOF
 			}
-			m.ClientScript = dAtA[iNdEx:postIndex]
+			m.ClientRoute = dAtA[iNdEx:postIndex]
 			iNdEx = postIndex
 		case 20:
 			if wireType != 0 {

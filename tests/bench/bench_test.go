@@ -64,13 +64,14 @@ const (
 	coatcheck     = "coatcheck"
 	redisLocked   = "phpredis, lock"
 	redisUnlocked = "phpredis, no lock"
+	redisAOF      = "phpredis, lock, everysec"
 )
 
 // backend is a store under test.
 type backend struct {
 	name  string
 	locks bool
-	ini   string // php.ini lines; COATCHECK, REDIS and MEMCACHED expand to socket paths
+	ini   string // php.ini lines; COATCHECK, REDIS, AOF and MEMCACHED expand to sockets, and TMPFS to a directory
 	dir   string // directory of its php-fpm pool
 }
 
@@ -81,13 +82,10 @@ var backends = []backend{
 	{name: coatcheck, locks: true, ini: `
 session.save_handler = coatcheck
 session.save_path = "unix://COATCHECK"`},
-	{name: redisLocked, locks: true, ini: `
-session.save_handler = redis
-session.save_path = "unix://REDIS?persistent=1"
-redis.session.locking_enabled = 1
-redis.session.lock_retries = -1
-redis.session.lock_wait_time = 2000
-redis.session.lock_expire = 60`},
+	{name: redisLocked, locks: true, ini: redisLockingIni + `
+session.save_path = "unix://REDIS?persistent=1"`},
+	{name: redisAOF, locks: true, ini: redisLockingIni + `
+session.save_path = "unix://AOF?persistent=1"`},
 	{name: redisUnlocked, ini: `
 session.save_handler = redis
 session.save_path = "unix://REDIS?persistent=1"`},
@@ -103,13 +101,24 @@ memcached.sess_lock_expire = 60`},
 	{name: "files", locks: true, ini: `
 session.save_handler = files
 session.save_path = DIR/files`},
+	{name: "files, tmpfs", locks: true, ini: `
+session.save_handler = files
+session.save_path = TMPFS`},
 }
+
+const redisLockingIni = `
+session.save_handler = redis
+redis.session.locking_enabled = 1
+redis.session.lock_retries = -1
+redis.session.lock_wait_time = 2000
+redis.session.lock_expire = 60`
 
 // commonIni applies to all backends. The redis and memcached extensions depend on igbinary and
 // msgpack.
 const commonIni = `
 zend_extension = opcache.so
 extension = igbinary.so
+extension = msgpack.so
 extension = redis.so
 extension = memcached.so
 extension = apcu.so
@@ -125,6 +134,7 @@ type environment struct {
 	t                *testing.T
 	daemon           *harness.Daemon
 	redis, memcached string // socket paths
+	redisAOF         string // the socket of a Redis that is as durable as the journal
 	docroot          string // a copy of www/ that the workers can read
 	backends         []backend
 }
@@ -143,10 +153,16 @@ log_level = 'warn'
 		conn, err := net.Dial("unix", e.memcached)
 		return err == nil && conn.Close() == nil, fmt.Sprint(err)
 	})
-	harness.Must(t, os.Chmod(e.redis, 0o777))
+	e.redisAOF = harness.StartRedis(t, "--appendonly", "yes", "--appendfsync", "everysec")
+	tmpfs, err := os.MkdirTemp("/dev/shm", "coatcheck-bench.")
+	harness.Must(t, err)
+	t.Cleanup(func() { harness.Must(t, os.RemoveAll(tmpfs)) })
+	for _, path := range []string{e.redis, e.redisAOF, tmpfs} {
+		harness.Must(t, os.Chmod(path, 0o777))
+	}
 	harness.Must(t, os.CopyFS(e.docroot, os.DirFS("www")))
 	placeholders := strings.NewReplacer("COATCHECK", e.daemon.Socket(), "REDIS", e.redis,
-		"MEMCACHED", e.memcached, "EXTENSION", harness.Extension)
+		"AOF", e.redisAOF, "TMPFS", tmpfs, "MEMCACHED", e.memcached, "EXTENSION", harness.Extension)
 	for _, b := range backends {
 		b.dir = harness.NewDir(t)
 		harness.MkdirForWorkers(t, b.dir+"/files")

@@ -1,12 +1,13 @@
 <?php
 
 /**
- * Measures sequential session cycles: session_start(), a 4 KiB update, session_write_close().
+ * Measures sequential cycles of a 4 KiB session.
  *
- *     php cycle.php SECONDS PREFIX
+ *     php cycle.php SECONDS PREFIX ACCESS PACE
  *
- * PREFIX is the session ID prefix. Prints JSON with the latency of each cycle and the number of
- * cycles that did not read the previous write.
+ * PREFIX is the session ID prefix. ACCESS is write, unchanged or read_and_close. PACE is the idle time
+ * before each cycle and the work after session_start(), in microseconds. Prints JSON with the time that
+ * each cycle spent in session calls, and the number of cycles that did not read the previous write.
  */
 
 declare(strict_types=1);
@@ -24,22 +25,43 @@ function generateBlobs(): array
     return $blobs;
 }
 
-[, $seconds, $prefix] = $argv;
+function work(int $microseconds): void
+{
+    for ($end = hrtime(true) + 1000 * $microseconds; hrtime(true) < $end;) {
+        continue;
+    }
+}
+
+[, $seconds, $prefix, $access, $pace] = $argv;
 $blobs = generateBlobs();
+$writes = array_fill(0, SESSIONS, 0);
 $latencies = [];
 $mismatches = 0;
 $deadline = hrtime(true) + (int) ((float) $seconds * 1e9);
 
-for ($i = 0; ($start = hrtime(true)) < $deadline || $i <= WARM_UP; $i++) {
-    session_id($prefix . $i % SESSIONS);
-    $counter = session_start() ? $_SESSION['n'] ?? 0 : -1;
-    $_SESSION['n'] = $counter + 1;
-    $_SESSION['blob'] = $blobs[$i % count($blobs)];
+for ($i = 0; hrtime(true) < $deadline || $i <= WARM_UP; $i++) {
+    $session = $i % SESSIONS;
+    $cycle = $i < SESSIONS ? 'write' : $access;
+    if ($pace > 0) {
+        usleep((int) $pace);
+    }
+    session_id($prefix . $session);
+    $start = hrtime(true);
+    $isStarted = session_start(['read_and_close' => $cycle === 'read_and_close']);
+    $elapsed = hrtime(true) - $start;
+
+    $mismatches += $isStarted && ($_SESSION['n'] ?? 0) === $writes[$session] ? 0 : 1;
+    if ($cycle === 'write') {
+        $_SESSION['n'] = ++$writes[$session];
+        $_SESSION['blob'] = $blobs[$i % count($blobs)];
+    }
+    work((int) $pace);
+
+    $start = hrtime(true);
     session_write_close();
     if ($i >= WARM_UP) {
-        $latencies[] = hrtime(true) - $start;
+        $latencies[] = $elapsed + hrtime(true) - $start;
     }
-    $mismatches += $counter === intdiv($i, SESSIONS) ? 0 : 1;
 }
 
 echo json_encode(['latencies_ns' => $latencies, 'mismatches' => $mismatches], JSON_THROW_ON_ERROR);

@@ -1,9 +1,9 @@
 <?php
 
 /**
- * Measures one key-value operation on 200-byte values.
+ * Measures one key-value operation.
  *
- *     php kv.php SECONDS OPERATION API REDIS-SOCKET MEMCACHED-SOCKET
+ *     php kv.php SECONDS OPERATION API REDIS-SOCKET MEMCACHED-SOCKET VALUE-BYTES
  *
  * OPERATION is get, get16 (16 gets), set, incr or lock (set-if-absent followed by
  * compare-and-delete). Prints JSON with the latencies and the number of unexpected results.
@@ -16,7 +16,16 @@ const BATCH_SIZE = 16;
 const WARM_UP = 2 * KEYS;
 const DELETE_IF_EQUAL = "if redis.call('get', KEYS[1]) == ARGV[1] then return redis.call('del', KEYS[1]) end return 0";
 
-[, $seconds, $name, $api, $redisSocket, $memcachedSocket] = $argv;
+/** Returns serialized records, which compress about as well as the entries of a real cache. */
+function generateValue(int $bytes): string
+{
+    for ($value = ''; strlen($value) < $bytes;) {
+        $value .= serialize(['id' => random_int(1, 999_999), 'sku' => bin2hex(random_bytes(6)), 'price' => random_int(1, 9999) / 100]);
+    }
+    return substr($value, 0, $bytes);
+}
+
+[, $seconds, $name, $api, $redisSocket, $memcachedSocket, $valueBytes] = $argv;
 $redis = new Redis();
 $redis->connect($redisSocket);
 $sha = $redis->script('load', DELETE_IF_EQUAL);
@@ -68,7 +77,7 @@ $operations['get16'] = str_ends_with($api, 'pipeline')
         return $ok;
     };
 $operation = $operations[$name];
-$value = substr(base64_encode(random_bytes(150)), 0, 200);
+$value = generateValue((int) $valueBytes);
 for ($i = 0; $i < KEYS; $i++) {
     $operations['set']("bench$i", $value);
 }

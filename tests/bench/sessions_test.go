@@ -9,6 +9,7 @@ import (
 	"net/http/httptest"
 	"slices"
 	"strconv"
+	"strings"
 	"sync"
 	"time"
 
@@ -17,6 +18,13 @@ import (
 
 // burstSize is the number of concurrent requests in one visitor's burst.
 const burstSize = 30
+
+// pace is the pause before a paced cycle, and the work inside it. Back-to-back cycles keep a server
+// awake, which real requests do not.
+const pace = 500 * time.Microsecond
+
+// accessPatterns lists what a request does with its session.
+var accessPatterns = []string{"write", "unchanged", "read_and_close"}
 
 // Variants that run on coatcheck's php-fpm pool.
 const (
@@ -35,9 +43,20 @@ func (e *environment) runSessionSuite() {
 		metric:      "median, us",
 		baseline:    redisLocked,
 		measure: func(b backend, duration time.Duration) (sample, error) {
-			return b.measureScript(duration, "cycle.php", rand.Text())
+			return b.measureScript(duration, "cycle.php", rand.Text(), "write", 0)
 		},
 	}, e.backends)
+	for _, access := range accessPatterns {
+		e.runBenchmark(benchmark{
+			name:        "paced, " + access,
+			description: "the session calls of a 4 KiB cycle, with 0.5 ms of idleness before it and 0.5 ms of work in it",
+			metric:      "median, us",
+			baseline:    redisLocked,
+			measure: func(b backend, duration time.Duration) (sample, error) {
+				return b.measureScript(duration, "cycle.php", rand.Text(), access, pace.Microseconds())
+			},
+		}, e.backends)
+	}
 	e.runBenchmark(benchmark{
 		name: "handoff",
 		description: "4 processes contend for one session and hold it for 2 ms; " +
@@ -47,8 +66,10 @@ func (e *environment) runSessionSuite() {
 		measure:  measureHandoff,
 	}, locking)
 
-	e.runBenchmark(e.newThroughputBenchmark("pages, distinct", "8 concurrent clients with 32 sessions each",
-		"session.php", 32*workers), append(e.backends, plain))
+	for _, access := range accessPatterns {
+		e.runBenchmark(e.newThroughputBenchmark("pages, "+access, "8 concurrent clients with 32 sessions each",
+			"session.php?access="+access, 32*workers), append(e.backends, plain))
+	}
 	e.runBenchmark(e.newThroughputBenchmark("pages, shared", "8 concurrent clients on one session",
 		"session.php", 1), e.backends)
 	e.runBenchmark(e.newThroughputBenchmark("pages, held", "8 concurrent clients that hold one session for 10 ms",
@@ -194,6 +215,9 @@ func (e *environment) newThroughputBenchmark(name, description, script string, s
 		ids := make([]string, sessionCount)
 		for i := range ids {
 			ids[i] = rand.Text()
+			if _, err := c.increment(ids[i], "session.php"); err != nil { // so that readers find a session
+				return total, err
+			}
 		}
 
 		start := time.Now()
@@ -203,12 +227,14 @@ func (e *environment) newThroughputBenchmark(name, description, script string, s
 			}
 		})
 		total.value = float64(total.done) / time.Since(start).Seconds()
-		if b.name != noSession {
-			total.lost, err = c.countLostUpdates(total.done, target, ids...)
+		updates := len(ids)
+		if isRead := strings.HasSuffix(script, "unchanged") || strings.HasSuffix(script, "read_and_close"); !isRead && b.name != noSession {
+			updates += total.done
 		}
+		total.lost, err = c.countLostUpdates(updates, "session.php", ids...)
 		return total, err
 	}
-	return benchmark{name: name, description: description, metric: "requests/s", baseline: redisUnlocked, measure: measure}
+	return benchmark{name: name, description: description, metric: "requests/s", baseline: redisLocked, measure: measure}
 }
 
 // sendBurst sends concurrent requests on a new session. The sample's value is the total time in

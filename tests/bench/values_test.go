@@ -11,36 +11,47 @@ import (
 	"github.com/coatcheck/coatcheck/tests/internal/harness"
 )
 
-// runValueSuite benchmarks operations on 200-byte values, from PHP and over the Redis protocol.
+// runValueSuite benchmarks operations on values, from PHP and over the Redis protocol.
 func (e *environment) runValueSuite() {
-	for _, workload := range []struct{ operation, description, apis string }{
-		{"get", "one value", "coatcheck phpredis memcached APCu"},
-		{"get16", "16 values", "coatcheck coatcheck-pipeline phpredis phpredis-pipeline"},
-		{"set", "one value", "coatcheck phpredis memcached APCu"},
-		{"incr", "a counter", "coatcheck phpredis memcached APCu"},
-		{"lock", "set-if-absent followed by compare-and-delete", "coatcheck phpredis"},
+	const durableRedis = "phpredis-everysec"
+	for _, workload := range []struct {
+		operation, description, apis string
+		bytes                        int
+	}{
+		{operation: "get", description: "one value", apis: "memcached APCu", bytes: 200},
+		{operation: "get16", description: "16 values", apis: "coatcheck-pipeline phpredis-pipeline", bytes: 200},
+		{operation: "set", description: "one value", apis: "memcached APCu", bytes: 200},
+		{operation: "set", description: "one value", bytes: 4 << 10},
+		{operation: "set", description: "one value", bytes: 100_000},
+		{operation: "incr", description: "a counter", apis: "memcached APCu", bytes: 200},
+		{operation: "lock", description: "set-if-absent followed by compare-and-delete", bytes: 200},
 	} {
 		var backends []backend
-		for api := range strings.FieldsSeq(workload.apis) {
+		for api := range strings.FieldsSeq("coatcheck phpredis " + durableRedis + " " + workload.apis) {
 			backends = append(backends, backend{name: api, dir: e.backends[0].dir})
 		}
 		e.runBenchmark(benchmark{
-			name: "php " + workload.operation, description: workload.description, metric: "median, us", baseline: "phpredis",
+			name: fmt.Sprintf("php %s, %d bytes", workload.operation, workload.bytes), description: workload.description,
+			metric: "median, us", baseline: durableRedis,
 			measure: func(b backend, duration time.Duration) (sample, error) {
-				return b.measureScript(duration, "kv.php", workload.operation, b.name, e.redis, e.memcached)
+				api, redis := b.name, e.redis
+				if api == durableRedis {
+					api, redis = "phpredis", e.redisAOF
+				}
+				return b.measureScript(duration, "kv.php", workload.operation, api, redis, e.memcached, workload.bytes)
 			},
 		}, backends)
 	}
 
-	servers := []backend{{name: coatcheck}, {name: "redis"}}
-	sockets := map[string]string{coatcheck: e.daemon.Path("resp"), "redis": e.redis}
+	servers := []backend{{name: coatcheck}, {name: "redis"}, {name: "redis, everysec"}}
+	sockets := map[string]string{coatcheck: e.daemon.Path("resp"), "redis": e.redis, "redis, everysec": e.redisAOF}
 	// redis-benchmark takes a number of requests, not a duration.
 	for pipeline, perSecond := range map[int]float64{1: 30_000, 16: 200_000} {
 		for _, operation := range []string{"get", "set", "incr"} {
 			e.runBenchmark(benchmark{
 				name:        fmt.Sprintf("resp %s, pipeline depth %d", operation, pipeline),
 				description: "redis-benchmark with 50 connections",
-				metric:      "requests/s", baseline: "redis",
+				metric:      "requests/s", baseline: "redis, everysec",
 				measure: func(b backend, duration time.Duration) (sample, error) {
 					requests := int(duration.Seconds() * perSecond)
 					return runRedisBenchmark(sockets[b.name], operation, requests, pipeline)

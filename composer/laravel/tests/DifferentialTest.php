@@ -22,6 +22,7 @@ use Illuminate\Contracts\Debug\ExceptionHandler;
 use Illuminate\Foundation\Application;
 use Illuminate\Http\Request;
 use Illuminate\Http\Response;
+use Illuminate\Queue\Connectors\ConnectorInterface;
 use Illuminate\Queue\MaxAttemptsExceededException;
 use Illuminate\Queue\NullQueue;
 use Illuminate\Queue\QueueManager;
@@ -402,11 +403,22 @@ final class DifferentialTest extends LaravelTestCase
     private function awaitJobFailure(Application $app, \Closure $handle): string
     {
         $exceptionHandler = $this->createStub(ExceptionHandler::class);
-        $queue = $this->createStub(NullQueue::class);
-        $manager = $this->createStub(QueueManager::class);
-        $manager->method('connection')->willReturn($queue);
-        $child = ChildProcess::fork(static function (\Closure $report) use ($app, $handle, $exceptionHandler, $queue, $manager): void {
-            $queue->method('pop')->willReturn(new TimedJob($app, $handle, static fn (\Throwable $e) => $report($e::class)));
+        $connector = $this->createStub(ConnectorInterface::class);
+        $child = ChildProcess::fork(static function (\Closure $report) use ($app, $handle, $exceptionHandler, $connector): void {
+            $job = new TimedJob($app, $handle, static fn (\Throwable $e) => $report($e::class));
+            $connector->method('connect')->willReturn(new class ($job) extends NullQueue {
+                public function __construct(private readonly TimedJob $job)
+                {
+                }
+
+                public function pop($queue = null): TimedJob
+                {
+                    return $this->job;
+                }
+            });
+            $app->make('config')->set('queue.connections.test', ['driver' => 'test']);
+            $manager = new QueueManager($app);
+            $manager->addConnector('test', static fn () => $connector);
             $worker = new Worker($manager, $app->make('events'), $exceptionHandler, static fn () => false);
             $worker->setCache($app->make('cache')->store())->daemon('test', 'default', new WorkerOptions(memory: 1024));
         });

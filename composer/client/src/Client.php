@@ -74,7 +74,7 @@ final class Client implements ClientInterface
      */
     public static function endRequest(): void
     {
-        RequestContext::resetSessionHistory();
+        RequestContext::reset();
         ExtensionTransport::endRequest();
         ConnectionPool::endRequest();
         if (class_exists(InMemoryTransport::class, false)) {

@@ -83,7 +83,7 @@ interface ClientInterface extends KeyValueInterface
      *
      * @param float|null $leaseSeconds null for no expiry
      * @param bool $bound release the lock when the connection closes or the PHP request ends
-     * @param string|null $script the holder name shown to other clients; defaults to the script
+     * @param string|null $route shown to other clients; by default $_SERVER['COATCHECK_ROUTE'], else the script
      * @param int $slots if positive, the lock is a semaphore with this many slots
      * @param bool $workerScoped retain a bound lock across a long-running worker's requests
      * @param int|null $weight the number of a semaphore's slots to acquire atomically; 1 by default
@@ -103,7 +103,7 @@ interface ClientInterface extends KeyValueInterface
         bool $bound = false,
         bool $shared = false,
         string $bucket = '',
-        ?string $script = null,
+        ?string $route = null,
         int $slots = 0,
         bool $workerScoped = false,
         ?int $weight = null,
@@ -189,7 +189,7 @@ interface ClientInterface extends KeyValueInterface
         float $waitSeconds = 0.0,
         string $policy = 'fail',
         string $prefix = '',
-        ?string $script = null,
+        ?string $route = null,
         int $copy = 0,
     ): SessionOpenResult;
 

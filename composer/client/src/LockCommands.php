@@ -33,21 +33,22 @@ trait LockCommands
         bool $bound = false,
         bool $shared = false,
         string $bucket = '',
-        ?string $script = null,
+        ?string $route = null,
         int $slots = 0,
         bool $workerScoped = false,
         ?int $weight = null,
         ?string $owner = null,
     ): array {
-        return $this->call('lock.acquire', self::lockParams($name, $bucket, $token) + array_filter([
+        $params = self::lockParams($name, $bucket, $token) + array_filter([
             'lease_ms' => Duration::ttlToMs($leaseSeconds, 'leaseSeconds'),
             'wait_ms' => Duration::timeoutToMs($waitSeconds, 'waitSeconds'),
             'bound' => $bound,
             'shared' => $shared,
             'slots' => $slots,
             'worker' => $workerScoped,
-            'route' => RequestContext::scriptName($script),
-        ]) + array_filter(['weight' => $weight, 'owner' => $owner], static fn ($param) => $param !== null));
+            ...RequestContext::describe($route),
+        ]) + array_filter(['weight' => $weight, 'owner' => $owner], static fn ($param) => $param !== null);
+        return RequestContext::callAndRecordWait($this, 'lock.acquire', $params, $name);
     }
 
     public function renewLock(

@@ -68,11 +68,10 @@ final class ManagedSession
      * Reads the session, and acquires its lock if the locking mode requires it.
      *
      * @param string|null $locking overrides the configured locking mode
-     * @param string|null $script the holder name shown to other clients; defaults to the script
      *
      * @throws CoatcheckException if the read fails, or on lock timeout with lock_failure=fail
      */
-    public function open(?string $locking = null, ?string $script = null): SessionOpenResult
+    public function open(?string $locking = null): SessionOpenResult
     {
         $this->opened = null;
         $this->locking = $locking ?? $this->options->locking;
@@ -96,8 +95,7 @@ final class ManagedSession
                 $this->options->waitSeconds,
                 $this->options->lockFailure,
                 $this->options->prefix,
-                $script,
-                $this->copy,
+                copy: $this->copy,
             );
         } catch (CoatcheckException $exception) {
             // If the lock may have been granted, release() must still release it.
@@ -168,14 +166,15 @@ final class ManagedSession
      * rejection is ignored in that case.
      *
      * @param string|null $label the label of $data; empty for none, null to keep the stored one
+     * @param bool $isBookkeeping whether only the framework's own entries have changed
      *
      * @throws RefusedException if another request has changed, locked or ended the session
      * @throws CoatcheckException if the request fails
      */
-    public function save(string $data, ?string $label = null): void
+    public function save(string $data, ?string $label = null, bool $isBookkeeping = false): void
     {
         try {
-            $this->commit($data, $label);
+            $this->commit($data, $label, isBookkeeping: $isBookkeeping);
         } catch (RefusedException $rejection) {
             if (!$this->isUnchanged($data)) {
                 throw $rejection;
@@ -188,7 +187,7 @@ final class ManagedSession
      *
      * @throws CoatcheckException if the request fails
      */
-    public function commit(string $data, ?string $label = null, bool $release = true): void
+    public function commit(string $data, ?string $label = null, bool $release = true, bool $isBookkeeping = false): void
     {
         $isTouch = $this->isUnchanged($data);
         $params = $this->commitParams($isTouch ? null : $data, $label, $release);
@@ -203,6 +202,7 @@ final class ManagedSession
                 'label_key' => $this->options->labelKey,
             ];
             $params += ['on_conflict' => $this->conflictPolicy()];
+            $params += $isBookkeeping && $this->revision !== 0 ? ['bookkeeping' => true] : [];
         }
         $this->hasUnsavedId = false; // a failed write must not be followed by an empty one
         try {

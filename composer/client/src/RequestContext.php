@@ -4,6 +4,8 @@ declare(strict_types=1);
 
 namespace Coatcheck\Client;
 
+use Coatcheck\BusyException;
+
 /**
  * Inspects the current PHP request and its call stack.
  *
@@ -11,7 +13,19 @@ namespace Coatcheck\Client;
  */
 final class RequestContext
 {
-    private const MAX_LENGTH = 255;
+    /** The key of $_SERVER in which a framework, the application or the web server names the route. */
+    public const ROUTE_VARIABLE = 'COATCHECK_ROUTE';
+
+    private const MAX_ROUTE_BYTES = 255;
+
+    /** Limits the memory of a worker that never collects its waits. */
+    private const MAX_WAITS = 100;
+
+    /** "laravel" or "symfony", which selects the advice of the contention report. */
+    public static string $framework = '';
+
+    /** @var list<LockWait> */
+    private static array $waits = [];
 
     /**
      * The last session that this request created. Reopening it must not protect it from eviction.
@@ -22,20 +36,53 @@ final class RequestContext
     public static bool $hasReadSession = false;
 
     /** Must be called between the requests of a long-running worker. */
-    public static function resetSessionHistory(): void
+    public static function reset(): void
     {
         self::$createdSessionId = null;
         self::$hasReadSession = false;
+        self::$waits = [];
+        unset($_SERVER[self::ROUTE_VARIABLE]);
     }
 
     /**
-     * Returns the script name that identifies a lock holder to other clients. It excludes the URL,
+     * Returns the parameters that identify this request to other clients. They exclude the URL,
      * because paths and query strings can contain secrets.
+     *
+     * @return array{route: string, framework: string}
      */
-    public static function scriptName(?string $override = null): string
+    public static function describe(?string $route): array
     {
-        $script = $override ?? $_SERVER['SCRIPT_FILENAME'] ?? '';
-        return is_string($script) ? substr($script, 0, self::MAX_LENGTH) : '';
+        $route ??= $_SERVER[self::ROUTE_VARIABLE] ?? $_SERVER['SCRIPT_FILENAME'] ?? '';
+        return ['route' => is_string($route) ? substr($route, 0, self::MAX_ROUTE_BYTES) : '', 'framework' => self::$framework];
+    }
+
+    /**
+     * Sends a request that may wait for a lock, and remembers the wait.
+     *
+     * @param string|null $lock the name of the lock, or null for a session
+     * @param array<string, mixed> $params
+     *
+     * @throws \Coatcheck\Exception if the request fails
+     */
+    public static function callAndRecordWait(ClientInterface $client, string $method, array $params, ?string $lock): mixed
+    {
+        try {
+            return $outcome = $client->call($method, $params);
+        } catch (BusyException $e) {
+            $outcome = $e->getDetails();
+            throw $e;
+        } finally {
+            if (isset($outcome['blocked_by']) && count(self::$waits) < self::MAX_WAITS) {
+                self::$waits[] = new LockWait($lock, $outcome['waited_ms'] / 1000, $params['route'] ?? '', $outcome['blocked_by']);
+            }
+        }
+    }
+
+    /** @return list<LockWait> the waits of this request since the previous call */
+    public static function takeWaits(): array
+    {
+        [$waits, self::$waits] = [self::$waits, []];
+        return $waits;
     }
 
     /** PHP does not tell session handlers about session_start(['read_and_close' => true]). */

@@ -18,7 +18,7 @@ trait SessionCommands
         float $waitSeconds = 0.0,
         string $policy = 'fail',
         string $prefix = '',
-        ?string $script = null,
+        ?string $route = null,
         int $copy = 0,
     ): SessionOpenResult {
         $lock = $token === '' ? [] : [
@@ -31,10 +31,11 @@ trait SessionCommands
         }
         $params = SessionParams::identify($id, $prefix, copy: $copy) + $lock
             + array_filter([
-                'route' => RequestContext::scriptName($script),
+                ...RequestContext::describe($route),
                 'same_request' => $id === RequestContext::$createdSessionId,
             ]);
-        $opened = SessionOpenResult::fromResponse($this->call('session.open', $params), $this->transport->socket());
+        $response = RequestContext::callAndRecordWait($this, 'session.open', $params, null);
+        $opened = SessionOpenResult::fromResponse($response, $this->transport->socket());
         if (!$opened->isFound) {
             RequestContext::$createdSessionId = $id;
         } elseif ($id !== RequestContext::$createdSessionId) {

@@ -18,7 +18,7 @@ final class SessionOpenResult
      * @param int $fencingToken must be passed to commitSession()
      * @param float $waitedSeconds the time spent waiting for the lock
      * @param array<string, mixed>|null $holder the competing lock holder, if any: pid, sapi,
-     *     script, held_ms, fencing_token
+     *     route, held_ms, fencing_token
      * @param int $revision the version of the data; 0 if the session does not exist
      * @param int $copy 0, unless the lock holder destroyed the session during the wait. The data and
      *     the lock then belong to a temporary copy, which later calls select with this number

@@ -74,6 +74,7 @@ final class CoatcheckServiceProvider extends ServiceProvider
         if (class_exists(AboutCommand::class) && $this->app->runningInConsole()) { // Laravel 9.21 or later
             AboutCommand::add('coatcheck', AboutSection::class);
         }
+        Contention::register($this->app);
         $this->app->booted(WorkerHooks::register(...));
         $this->app->terminating(function (): void {
             if ($this->app->resolved(CoatcheckSessionHandler::class)) {

@@ -13,6 +13,7 @@ use Illuminate\Encryption\Encrypter;
 use Illuminate\Foundation\Application;
 use Illuminate\Http\Request;
 use Illuminate\Http\Response;
+use Illuminate\Routing\Events\RouteMatched;
 use Illuminate\Routing\Route;
 use Illuminate\Session\Middleware\StartSession;
 use Illuminate\Session\Store;
@@ -164,13 +165,19 @@ final class StartSessionTest extends LaravelTestCase
         self::assertFalse($this->client()->sessionExists($id, $this->prefix));
     }
 
-    public function testLockHolderShowsRoutePatternInsteadOfUrl(): void
+    public function testLockHolderShowsRouteNameOrPatternInsteadOfUrl(): void
     {
         $id = $this->serve(null, static fn () => null);
-        $route = new Route(['GET'], '/reset/{secret}', static fn () => null);
-        $this->handle($this->createApplication(), $this->request($id, $route, '/reset/s3cret'), function () use ($id): void {
-            self::assertSame('GET reset/{secret}', $this->findLock($id)['holders'][0]['route']);
-        });
+        $pattern = 'GET reset/{secret}';
+        foreach (['password.reset' => 'password.reset', '' => $pattern, 'admin.' => $pattern, 'generated::x' => $pattern] as $name => $want) {
+            $route = (new Route(['GET'], '/reset/{secret}', static fn () => null))->name($name);
+            $app = $this->createApplication();
+            $request = $this->request($id, $route, '/reset/s3cret');
+            $app->make('events')->dispatch(new RouteMatched($route, $request));
+            $this->handle($app, $request, function () use ($id, $want): void {
+                self::assertSame($want, $this->findLock($id)['holders'][0]['route']);
+            });
+        }
     }
 
     public function testRouteBlockingWorksAndRedactsSessionId(): void

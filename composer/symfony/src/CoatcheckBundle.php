@@ -4,6 +4,7 @@ declare(strict_types=1);
 
 namespace Coatcheck\Symfony;
 
+use Coatcheck\Client\RequestContext;
 use Coatcheck\Symfony\DependencyInjection\FrameworkPass;
 use Coatcheck\Symfony\DependencyInjection\NonEvictablePoolsPass;
 use Coatcheck\Symfony\DependencyInjection\SessionPass;
@@ -21,6 +22,7 @@ final class CoatcheckBundle extends Bundle
 {
     public function boot(): void
     {
+        RequestContext::$framework = 'symfony';
         // Symfony resets only instantiated services, and nothing else depends on this one.
         $this->container->get('coatcheck.request_resetter');
     }

@@ -21,11 +21,13 @@ final class ThrowsTagsTest extends TestCase
         'LockName' => ['of'],
         'LocksCommand' => ['__construct'],
         'RequestResetter' => ['reset'],
+        'RouteListener' => ['__invoke'],
         'SemaphoreStore' => ['__construct'],
         'SessionPass' => ['process'],
         'SessionRegistry' => ['__construct'],
         'StatusCommand' => ['__construct'],
         'TagAwarePoolsPass' => ['process', 'resolveClass'],
+        'WaitCollector' => ['collect', 'getWaits', 'getTotalSeconds', 'getName', 'reset'],
     ];
 
     public function testPublicMethodsDocumentExceptions(): void

@@ -14,7 +14,8 @@
 #include "ext/session/php_session.h"
 
 #define COAT_TOKEN_LENGTH 32
-#define COAT_SCRIPT_MAX 255
+#define COAT_ROUTE_MAX 255
+#define COAT_ROUTE_VARIABLE "COATCHECK_ROUTE"
 
 /* What the daemon has stored under the current ID. */
 typedef enum {
@@ -50,7 +51,7 @@ typedef struct coat_session {
 	zend_long waited_ms;
 	zend_string *data;                 /* as last read or written, on the request heap; or NULL */
 	coat_error err;                    /* why session.open failed */
-	char holder[COAT_SCRIPT_MAX + 96]; /* describes the competing holder, for warnings */
+	char holder[COAT_ROUTE_MAX + 96]; /* describes the competing holder, for warnings */
 } coat_session;
 
 extern const ps_module coat_session_module;

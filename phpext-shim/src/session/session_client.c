@@ -147,18 +147,33 @@ static bool coat_generate_token(coat_session *session)
 	return true;
 }
 
-/* Other clients see only the script file, because paths and queries can contain secrets. */
-static void coat_put_script(coat_buffer *out)
+/* Other clients see $_SERVER['COATCHECK_ROUTE'] or the script file, but never the URL, because paths
+ * and queries can contain secrets. */
+static void coat_put_route(coat_buffer *out)
 {
-	const char *script = SG(request_info).path_translated ? SG(request_info).path_translated : "";
+	/* Looking up $_SERVER directly does not populate it for a script that never uses it. */
+	zval *server = zend_hash_str_find_deref(&EG(symbol_table), ZEND_STRL("_SERVER"));
+	const char *route = SG(request_info).path_translated ? SG(request_info).path_translated : "";
+	char *variable = NULL;
 
-	coat_put_string(out, "route", script, MIN(strlen(script), COAT_SCRIPT_MAX));
+	if (server && Z_TYPE_P(server) == IS_ARRAY) {
+		zval *name = zend_hash_str_find_deref(Z_ARRVAL_P(server), ZEND_STRL(COAT_ROUTE_VARIABLE));
+
+		route = name && Z_TYPE_P(name) == IS_STRING ? Z_STRVAL_P(name) : route;
+	} else {
+		variable = sapi_getenv(ZEND_STRL(COAT_ROUTE_VARIABLE));
+		route = variable ? variable : route;
+	}
+	coat_put_string(out, "route", route, MIN(strlen(route), COAT_ROUTE_MAX));
+	if (variable) {
+		efree(variable);
+	}
 }
 
 static void coat_describe_holder(coat_session *session, coat_cursor response)
 {
 	coat_cursor holder = coat_map_find(response, "holder");
-	char sapi[32], script[COAT_SCRIPT_MAX + 1];
+	char sapi[32], route[COAT_ROUTE_MAX + 1];
 
 	if (!holder.pos) {
 		/* The daemon reports no holder if the lock has just been released. */
@@ -166,10 +181,10 @@ static void coat_describe_holder(coat_session *session, coat_cursor response)
 		return;
 	}
 	coat_map_copy_string(holder, "sapi", sapi, sizeof(sapi));
-	coat_map_copy_string(holder, "route", script, sizeof(script));
+	coat_map_copy_string(holder, "route", route, sizeof(route));
 	snprintf(session->holder, sizeof(session->holder), "pid " ZEND_LONG_FMT " (%s, %s) has held the lock for %.1f s",
 		(zend_long)coat_map_get(holder, "pid", COAT_INT).number, sapi[0] ? sapi : "unknown SAPI",
-		script[0] ? script : "unknown script", (double)coat_map_get(holder, "held_ms", COAT_INT).number / 1000);
+		route[0] ? route : "unknown script", (double)coat_map_get(holder, "held_ms", COAT_INT).number / 1000);
 }
 
 /* Reopening a session in the request that created it must not protect it from eviction. */
@@ -238,7 +253,7 @@ bool coat_send_open(coat_session *session, bool lock)
 		coat_put_string(out, "policy", policy, strlen(policy));
 	}
 	coat_put_flag(out, "same_request", coat_was_created_by_request(session));
-	coat_put_script(out);
+	coat_put_route(out);
 	is_open = coat_execute_session_request(session, &batch);
 	response = is_open ? batch.result : session->err.details;
 	if (!is_open && !was_active && !batch.outcome_unknown && session->err.kind == COAT_ERROR_CONNECTION) {

@@ -18,7 +18,7 @@ final class Holder
         public readonly int $fencingToken,
         public readonly bool $isShared,
         public readonly int $weight,
-        public readonly string $script,
+        public readonly string $route,
         public readonly int $acquiredAtMs,
         public bool $isBound,
         public bool $isWorkerScoped,
@@ -32,7 +32,7 @@ final class Holder
         return [
             'pid' => getmypid(),
             'sapi' => PHP_SAPI,
-            'route' => $this->script,
+            'route' => $this->route,
             'held_ms' => $nowMs - $this->acquiredAtMs,
             'fencing_token' => $this->fencingToken,
             'bound' => $this->isBound,

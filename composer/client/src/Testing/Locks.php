@@ -53,7 +53,7 @@ final class Locks
             fencingToken: $previous === null || $isUpgrade ? $this->issueFencingToken() : $previous->fencingToken,
             isShared: $isShared,
             weight: $params['weight'] ?? 1,
-            script: $params['route'] ?? '',
+            route: $params['route'] ?? '',
             acquiredAtMs: $previous->acquiredAtMs ?? $this->clock->nowMs(),
             isBound: $isBound,
             isWorkerScoped: $params['worker'] ?? false,

@@ -41,7 +41,7 @@ trait SessionCases
     {
         $id = self::uniqueName('session');
         $token = Token::random();
-        $this->other->openSession($id, $token, script: '/srv/holder.php');
+        $this->other->openSession($id, $token, route: '/srv/holder.php');
         $readonly = $this->client->openSession($id, Token::random(), policy: 'readonly');
         self::assertFalse($readonly->isLocked);
         self::assertSame('/srv/holder.php', $readonly->holder['route']);

@@ -120,7 +120,7 @@ final class CoatcheckSessionHandler implements \SessionHandlerInterface, Existen
             $isReadOnly => SessionOptions::UNLOCKED,
             $this->request->usesMergeMode() => SessionOptions::MERGE,
             default => null,
-        }, $this->request->describe());
+        });
         if ($session->lacksLock()) {
             $this->log->warning(
                 'coatcheck: Timed out waiting for the session lock; continuing '
@@ -252,13 +252,14 @@ final class CoatcheckSessionHandler implements \SessionHandlerInterface, Existen
         if ($session->isReadonly || $this->payload->equals($data, $session->data)) {
             $data = $session->data; // only extends the lifetime
         }
+        $isBookkeeping = $data === $session->data || $this->payload->equalsExceptBookkeeping($data, $session->data);
         try {
-            $session->commit($data, $label);
+            $session->commit($data, $label, isBookkeeping: $isBookkeeping);
         } catch (RefusedException $e) {
             if ($e->getReason() === 'destroyed') {
                 $this->isStale[$session->id] = true;
             }
-            if ($e->getReason() === 'full' || !$this->payload->equalsExceptBookkeeping($data, $session->data)) {
+            if ($e->getReason() === 'full' || !$isBookkeeping) {
                 $this->reportRejectedWrite($session->id, $e);
                 return false;
             }

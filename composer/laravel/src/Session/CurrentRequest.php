@@ -47,16 +47,6 @@ final class CurrentRequest
             || ($request !== null && $paths !== [] && $request->is(...$paths));
     }
 
-    /**
-     * Describes the lock holder by method and route pattern. The actual URL may contain secrets.
-     */
-    public function describe(): ?string
-    {
-        $request = $this->request();
-        $route = $request?->route();
-        return $route instanceof Route ? $request->method() . ' ' . $route->uri() : null;
-    }
-
     /** Returns the store that StartSession starts and saves. */
     public function session(): ?Session
     {

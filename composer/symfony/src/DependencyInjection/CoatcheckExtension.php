@@ -10,6 +10,8 @@ use Coatcheck\Symfony\Cache\CoatcheckAdapter;
 use Coatcheck\Symfony\Cache\CoatcheckTagAwareAdapter;
 use Coatcheck\Symfony\Command\LocksCommand;
 use Coatcheck\Symfony\Command\StatusCommand;
+use Coatcheck\Symfony\Contention\RouteListener;
+use Coatcheck\Symfony\Contention\WaitCollector;
 use Coatcheck\Symfony\Lock\BoundCoatcheckStore;
 use Coatcheck\Symfony\Lock\CoatcheckStore;
 use Coatcheck\Symfony\Lock\SemaphoreStore;
@@ -36,6 +38,7 @@ use Symfony\Component\Semaphore\PersistingStoreInterface as SemaphoreStoreInterf
  * - coatcheck.semaphore.store, for a SemaphoreFactory
  * - coatcheck.session_handler, for use in framework.session.handler_id
  * - coatcheck.session_registry, autowired as SessionRegistry
+ * - a listener that names the route for the contention report, and a panel of the profiler
  * - the commands coatcheck:status and coatcheck:locks
  *
  * A service is skipped if its Symfony component is not installed.
@@ -55,6 +58,10 @@ final class CoatcheckExtension extends Extension
         $container->setParameter('coatcheck.cache.non_evictable_pools', $config['cache']['non_evictable_pools']);
         $container->register('coatcheck.request_resetter', RequestResetter::class)
             ->setPublic(true)->addTag('kernel.reset', ['method' => 'reset']);
+        $container->register('coatcheck.route_listener', RouteListener::class)
+            ->addTag('kernel.event_listener', ['event' => 'kernel.request', 'priority' => RouteListener::PRIORITY]);
+        $container->register('coatcheck.wait_collector', WaitCollector::class)
+            ->addTag('data_collector', ['id' => 'coatcheck', 'template' => '@Coatcheck/waits.html.twig']);
         if (class_exists(Command::class)) {
             foreach ([StatusCommand::class, LocksCommand::class] as $command) {
                 $container->register($command, $command)->addArgument($client)->addTag('console.command');

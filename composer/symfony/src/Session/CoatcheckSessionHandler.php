@@ -256,7 +256,7 @@ final class CoatcheckSessionHandler extends AbstractSessionHandler
     private function save(ManagedSession $session, string $data): bool
     {
         try {
-            $session->save($data, $this->findLabel($session));
+            $session->save($data, $this->findLabel($session), self::isBookkeeping($session, $data));
             return true;
         } catch (RefusedException $e) {
             return $this->handleRejectedWrite($session, $data, $e);
@@ -310,11 +310,16 @@ final class CoatcheckSessionHandler extends AbstractSessionHandler
         return ['_sf2_meta', '_symfony_flashes.*', ...$paths];
     }
 
-    /** Reports a rejected write, unless it changed only the timestamps that Symfony maintains. */
-    private function handleRejectedWrite(ManagedSession $session, string $data, RefusedException $e): bool
+    /** Reports whether $data changes only the timestamps that Symfony maintains. */
+    private static function isBookkeeping(ManagedSession $session, string $data): bool
     {
         [$before, $after] = preg_replace('/_sf2_meta(\||";)a:3:\{[^{}]*\}/', '', [$session->data, $data]);
-        if ($before === $after && $session->opened !== null) {
+        return $before === $after;
+    }
+
+    private function handleRejectedWrite(ManagedSession $session, string $data, RefusedException $e): bool
+    {
+        if ($session->opened !== null && self::isBookkeeping($session, $data)) {
             return true;
         }
         $this->lastError = ManagedSession::errorCode($e);

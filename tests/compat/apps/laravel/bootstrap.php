@@ -6,6 +6,7 @@ use Illuminate\Contracts\Console\Kernel as ConsoleKernel;
 use Illuminate\Contracts\Debug\ExceptionHandler;
 use Illuminate\Contracts\Http\Kernel as HttpKernel;
 use Illuminate\Foundation\Application;
+use Shop\Dashboard;
 use Shop\Kernel;
 use Shop\LaravelAccount;
 use Shop\PlainTextExceptionHandler;
@@ -24,5 +25,6 @@ $app->singleton(ConsoleKernel::class, \Illuminate\Foundation\Console\Kernel::cla
 $app->singleton(ExceptionHandler::class, PlainTextExceptionHandler::class);
 $app->booted(static fn (Application $app) => ShopController::register($app->make('router')));
 $app->booted(static fn (Application $app) => LaravelAccount::register($app->make('router')));
+$app->booted(static fn (Application $app) => Dashboard::register($app->make('router')));
 
 return $app;

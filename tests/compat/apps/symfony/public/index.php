@@ -3,14 +3,20 @@
 declare(strict_types=1);
 
 use App\DifferentialKernel;
+use App\ProfilerKernel;
 use App\ShopKernel;
 use Symfony\Component\HttpFoundation\Request;
 
 require dirname(__DIR__) . '/autoload.php';
 require dirname(__DIR__) . '/ShopKernel.php';
 require dirname(__DIR__) . '/DifferentialKernel.php';
+require dirname(__DIR__) . '/ProfilerKernel.php';
 
-$kernel = getenv('DIFFERENTIAL_BACKEND') ? new DifferentialKernel('prod', false) : new ShopKernel('prod', false);
+$kernel = match (true) {
+    (bool) getenv('DIFFERENTIAL_BACKEND') => new DifferentialKernel('prod', false),
+    (bool) getenv('SHOP_PROFILER') => new ProfilerKernel('dev', true),
+    default => new ShopKernel('prod', false),
+};
 $request = Request::createFromGlobals();
 $response = $kernel->handle($request);
 $response->send();

@@ -48,15 +48,19 @@ var evictionPolicies = map[string]store.Eviction{
 	"noeviction": store.NoEviction, "volatile-lru": store.VolatileLRU, "allkeys-lru": store.AllKeysLRU,
 }
 
+// compressions maps the values of memory.compression.
+var compressions = map[string]command.Compression{"s2": command.S2, "zstd": command.Zstd, "none": command.NoCompression}
+
 // readHostClocks is a variable so that tests can step the wall clock.
 var readHostClocks = clock.ReadHost
 
 // create creates the empty store, the journal, the executor, the near cache and the locker.
 func (b *backend) create() error {
 	state := store.New(store.Limits{
-		Total:    int64(b.cfg.Memory.Limit),
-		Tenants:  memoryLimits(b.cfg),
-		Eviction: evictionPolicies[b.cfg.Memory.Eviction],
+		Total:       int64(b.cfg.Memory.Limit),
+		Tenants:     memoryLimits(b.cfg),
+		Eviction:    evictionPolicies[b.cfg.Memory.Eviction],
+		Compression: compressions[b.cfg.Memory.Compression],
 	})
 	b.store = state
 	b.clock = clock.NewBoot(readHostClocks)

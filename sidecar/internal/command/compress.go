@@ -1,14 +1,34 @@
 package command
 
 import (
+	"bytes"
 	"slices"
 	"sync"
 
+	"github.com/klauspost/compress/s2"
 	"github.com/klauspost/compress/zstd"
 )
 
-// minCompressedLength is the compression threshold in bytes.
-const minCompressedLength = 1 << 10
+// Compression is the format in which a store keeps the large values that it is given. Every store
+// reads all formats.
+type Compression uint8
+
+const (
+	S2            Compression = iota // fastest
+	Zstd                             // smallest
+	NoCompression                    // values are kept as they are
+)
+
+const (
+	// minCompressedLength is the compression threshold in bytes.
+	minCompressedLength = 1 << 10
+	// maxScratchSize is the capacity of the largest output buffer that is reused.
+	maxScratchSize = 1 << 20
+)
+
+var zstdMagic = []byte{0x28, 0xb5, 0x2f, 0xfd}
+
+var scratchBuffers = sync.Pool{New: func() any { return new([]byte) }}
 
 // All stores share an encoder and a decoder, because they are expensive to create.
 var (
@@ -27,24 +47,43 @@ func must[T any](c T, err error) T {
 
 // Compress returns b compressed. It returns nil if b is short, or if compression saves less than an
 // eighth.
-func Compress(b []byte) []byte {
-	if len(b) < minCompressedLength {
+func (c Compression) Compress(b []byte) []byte {
+	if c == NoCompression || len(b) < minCompressedLength {
 		return nil
 	}
-	compressed := zstdEncoder().EncodeAll(b, make([]byte, 0, len(b)/2))
+	scratch := scratchBuffers.Get().(*[]byte)
+	defer scratchBuffers.Put(scratch)
+	var compressed []byte
+	if c == Zstd {
+		compressed = zstdEncoder().EncodeAll(b, (*scratch)[:0])
+	} else {
+		compressed = s2.Encode(*scratch, b)
+	}
+	if cap(compressed) <= maxScratchSize {
+		*scratch = compressed
+	}
 	if len(compressed) > len(b)-len(b)/8 {
 		return nil
 	}
 	return append([]byte(nil), compressed...) // without spare capacity
 }
 
-// decompress appends the decoded contents of compressed to b.
+// decompress appends the decoded contents of compressed to b, which must have room for them. The
+// format does not depend on this node's setting: a zstd frame starts with its magic number, and an
+// S2 block with a varint of at least minCompressedLength, whose first byte is 0x80 or more.
 func decompress(b, compressed []byte) []byte {
-	out, err := zstdDecoder().DecodeAll(compressed, b)
+	var err error
+	if bytes.HasPrefix(compressed, zstdMagic) {
+		b, err = zstdDecoder().DecodeAll(compressed, b)
+	} else {
+		var decoded []byte
+		decoded, err = s2.Decode(b[len(b):], compressed)
+		b = b[:len(b)+len(decoded)]
+	}
 	if err != nil {
 		panic("command: a compressed value is corrupt: " + err.Error())
 	}
-	return out
+	return b
 }
 
 // ValueResponse contains a string. Its bytes belong to the store and must not be modified.

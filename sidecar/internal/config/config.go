@@ -271,6 +271,14 @@ type Memory struct {
 	//   - allkeys-lru: all, least recently used first.
 	Eviction string `key:"eviction" default:"noeviction" oneof:"noeviction volatile-lru allkeys-lru"`
 
+	// Compression selects how string values of 1KiB or more are stored. Sessions and hashes are
+	// never compressed. A change applies to later writes, and all stored values stay readable. In a
+	// cluster, the setting of the key's leader applies.
+	//   - s2: fast compression.
+	//   - zstd: less memory and disk space, but slower reads and writes.
+	//   - none: for values that the application has already compressed or encrypted.
+	Compression string `key:"compression" default:"s2" oneof:"s2 zstd none"`
+
 	// NearCache is the size of each tenant's near cache: shared memory from which the extension
 	// reads values without a request. It is allocated on first use and counts toward limit and the
 	// tenant's limit. auto is the smallest of 32MiB, a 16th of the tenant's limit, and a 16th of

@@ -173,7 +173,7 @@ func (s *Store) Apply(c command.Command) (r command.Result) {
 func (s *Store) prepare(c command.Command) {
 	switch c := c.(type) {
 	case *command.Set:
-		c.Compressed = command.Compress(c.Value)
+		c.Compressed = s.limits.Compression.Compress(c.Value)
 	case *command.Batch:
 		s.prepareBatch(c)
 	}

@@ -45,6 +45,9 @@ type Limits struct {
 	Total    int64            // bytes, across all tenants
 	Tenants  map[string]int64 // bytes, by tenant; must not be modified after New
 	Eviction Eviction
+	// Compression applies to the commands that this store executes. Records carry the compressed
+	// bytes, so replicas are identical whatever their own setting is.
+	Compression command.Compression
 }
 
 // usage is the memory that a tenant or the whole store uses, and its limit.

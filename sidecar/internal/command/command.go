@@ -36,6 +36,8 @@ type Header struct {
 	// Yield, if set, is called periodically by a long-running command while no shard is locked. If
 	// it returns false, the command stops with an incomplete response, which the caller must discard.
 	Yield func() bool `cbor:"-"`
+	// Commits, if set, lets the Executor return before a change of values is persisted.
+	Commits *CommitGroup `cbor:"-"`
 }
 
 // RequestID identifies a request across its attempts, so that a cluster executes it at most once.

@@ -34,6 +34,9 @@ func NewLocal(s *store.Store, now clock.Func, p Persister) *Local {
 // Do implements command.Executor. It returns once the change is persisted, and any change by
 // another client that the response reveals. If that fails, reads succeed nevertheless, and the
 // outcome of a write depends on its [command.Durability].
+//
+// If c has a [command.CommitGroup], a change of values is left to that. Sessions and locks are not,
+// because the lock manager acts on the outcome of their commit.
 func (l *Local) Do(_ context.Context, c command.Command) (command.Result, error) {
 	if l.persister != nil && command.PropertiesOf(c).Mutates {
 		if err := l.persister.Ready(); err != nil && command.PropertiesOf(c).Durability == command.Required {
@@ -47,6 +50,10 @@ func (l *Local) Do(_ context.Context, c command.Command) (command.Result, error)
 	if l.persister == nil {
 		return r, nil
 	}
+	if group := c.Head().Commits; group != nil && r.Changed && isDeferrable(c) {
+		group.Defer(l)
+		return r, nil
+	}
 	var err error
 	if r.Changed {
 		err = l.persister.Commit()
@@ -57,6 +64,19 @@ func (l *Local) Do(_ context.Context, c command.Command) (command.Result, error)
 		return r, fmt.Errorf("%w: %w", command.ErrNotDurable, err)
 	}
 	return r, nil
+}
+
+func isDeferrable(c command.Command) bool {
+	p := command.PropertiesOf(c)
+	return p.Target == command.Values && p.Durability != command.BestEffort
+}
+
+// Commit implements command.Committer.
+func (l *Local) Commit() error {
+	if err := l.persister.Commit(); err != nil {
+		return fmt.Errorf("%w: %w", command.ErrNotDurable, err)
+	}
+	return nil
 }
 
 // commitObserved persists the changes on which the response to c may depend. Statistics, listings

@@ -35,6 +35,9 @@ type Protocol interface {
 	// and returns the number of bytes consumed. It must not retain in. An error closes the
 	// connection; io.EOF does so without sending a reason.
 	Serve(in []byte) (consumed int, err error)
+	// Commit is called before Conn.Out is sent, and persists the writes that it reports. See
+	// GroupCommit.
+	Commit()
 	// ReadDeadline returns the deadline for the next read, or the zero time for none. buffered is
 	// the size of the partial request, if any.
 	ReadDeadline(buffered int) time.Time
@@ -171,14 +174,15 @@ func (c *Conn) readOnce(fd uintptr) bool {
 		return c.readErr != nil
 	}
 	c.in = c.in[:len(c.in)+n]
-	if c.server.ReadAhead && c.Tenant != nil && c.readErr == nil {
+	if c.Tenant != nil && c.readErr == nil {
 		c.readAhead(fd)
 	}
 	return true
 }
 
-// readAhead grows a small input buffer and reads again for as long as reads fill it. It stops at an
-// error, so that the input is served first. If the connection has failed, so does the next read.
+// readAhead grows a small input buffer and reads again for as long as reads fill it, so that a
+// pipeline takes fewer commits and batches. It stops at an error, so that the input is served first.
+// If the connection has failed, so does the next read.
 func (c *Conn) readAhead(fd uintptr) {
 	for len(c.in) == cap(c.in) && cap(c.in) < FlushSize && c.growInput() == nil {
 		n, err := platform.ReadNonblocking(fd, c.in[len(c.in):cap(c.in)])
@@ -323,8 +327,10 @@ func (c *Conn) Warn(message string, attrs ...any) {
 	c.server.Log.Warn(message, append(attrs, c.protocol.LogAttrs()...)...)
 }
 
-// Flush writes Out and releases its reservation. On error it closes the connection.
+// Flush commits, writes Out and releases its reservation. It must not be called in the middle of a
+// response. On error it closes the connection.
 func (c *Conn) Flush() error {
+	c.protocol.Commit()
 	var err error
 	if len(c.Out) > 0 {
 		err = c.Send(c.Out, c.Memory.ShrinkTo(len(c.Out)))

@@ -54,6 +54,8 @@ func (c *echoConn) AppendCloseReason(err error) {
 
 func (c *echoConn) LogAttrs() []any { return []any{"client", "test"} }
 
+func (*echoConn) Commit() {}
+
 func (c *echoConn) serve() {
 	defer c.Close()
 	c.Run()

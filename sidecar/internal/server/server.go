@@ -31,10 +31,6 @@ type Server struct {
 	MemoryTimeout time.Duration
 	// DrainTimeout bounds how long Close waits before it closes connections forcibly.
 	DrainTimeout time.Duration
-	// ReadAhead passes up to FlushSize bytes of available input to the protocol at a time, even if
-	// the input buffer must grow for it. A pipeline is then split into fewer batches. It does
-	// not apply to unauthenticated clients.
-	ReadAhead bool
 	// MaxUnreadFiles limits the descriptors from Conn.PassFile that clients have yet to read.
 	MaxUnreadFiles int
 

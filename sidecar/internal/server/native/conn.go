@@ -48,6 +48,7 @@ type conn struct {
 	w                *wire.Writer // writes to Out
 	responseDeferred bool         // the current request's response does not go through Out
 	reused           reusedCommands
+	group            server.GroupCommit[servedRequest]
 	pipeline         pipeline        // used only with Config.Batching
 	bucket           string          // the last bucket's name, cached to save allocations
 	memory           reserver        // for the responses in Out
@@ -215,9 +216,35 @@ func (c *conn) serveFrame(frame []byte) error {
 		c.Out = c.Out[:start]
 	}
 	if !c.responseDeferred {
-		c.s.cfg.Metrics.countRequest(r.Method, err)
+		c.endResponse(servedRequest{id: r.ID, method: r.Method, notification: r.Notification, err: err}, start)
 	}
 	return nil
+}
+
+// servedRequest is a request whose response is in Out.
+type servedRequest struct {
+	id           uint32
+	method       wire.Method
+	notification bool
+	err          error
+}
+
+// endResponse counts the request whose response starts at the given offset in Out, unless its
+// outcome depends on a commit.
+func (c *conn) endResponse(req servedRequest, start int) {
+	if !c.group.Hold(req, start, len(c.Out)) {
+		c.s.cfg.Metrics.countRequest(req.method, req.err)
+	}
+}
+
+// Commit implements server.Protocol.
+func (c *conn) Commit() {
+	c.group.Commit(c.Conn, func(req servedRequest, err error) {
+		if err != nil && !req.notification {
+			c.w.Error(req.id, toWireError(err))
+		}
+		c.s.cfg.Metrics.countRequest(req.method, cmp.Or(err, req.err))
+	})
 }
 
 // dispatch runs the request's handler, which writes the result to Out.
@@ -290,6 +317,7 @@ func (c *conn) yieldAndContinue() bool {
 
 func (c *conn) execute(cmd command.Command) (command.Result, error) {
 	cmd.Head().Yield = c.yield
+	cmd.Head().Commits = &c.group.Commits
 	c.aborted = false
 	r, err := c.client.Do(c.ctx, cmd)
 	if err == nil && c.aborted {
@@ -326,6 +354,7 @@ func detachCommand[C command.Command](cmd C) C {
 	command.ResetResponse(clone)
 	h := clone.Head()
 	h.Yield = nil
+	h.Commits = nil
 	h.Key = slices.Clone(h.Key)
 	if acquirer, ok := any(clone).(command.Acquirer); ok {
 		claim := acquirer.LockClaim()

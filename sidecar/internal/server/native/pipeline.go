@@ -95,7 +95,7 @@ func (c *conn) serveQueued() error {
 		if req.notification {
 			c.Out = c.Out[:start]
 		}
-		c.s.cfg.Metrics.countRequest(req.method, err)
+		c.endResponse(servedRequest{id: req.id, method: req.method, notification: req.notification, err: err}, start)
 		if len(c.Out) >= server.FlushSize {
 			if err := c.Flush(); err != nil {
 				return err

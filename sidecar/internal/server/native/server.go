@@ -85,7 +85,6 @@ func Listen(cfg Config, l *locks.Locker) (*Server, error) {
 		}
 	}
 	s := &Server{cfg: cfg, locker: l, net: server.New(listener, cfg.Log.With("socket", cfg.Path), memoryTimeout)}
-	s.net.ReadAhead = cfg.Batching
 	s.net.MaxUnreadFiles = cfg.MaxUnreadFiles
 	return s, nil
 }

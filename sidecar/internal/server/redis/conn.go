@@ -53,6 +53,7 @@ type conn struct {
 	single [1]command.Result
 	multi  *transaction // nil outside of MULTI
 
+	group    server.GroupCommit[servedCommand]
 	watches  watchSet
 	pipeline pipeline // used only with Config.Batching
 
@@ -253,10 +254,29 @@ func (c *conn) endReply(cmd *commandSpec) {
 		c.Out = c.Out[:c.start]
 		c.w.fail(errReply)
 	}
-	c.s.cfg.Metrics.count(cmd, c.w.class)
+	if !c.group.Hold(servedCommand{spec: cmd, errorClass: c.w.class}, c.start, len(c.Out)) {
+		c.s.cfg.Metrics.count(cmd, c.w.class)
+	}
 	if cap(c.plan) > maxRetainedPlan {
 		c.plan = nil
 	}
+}
+
+// servedCommand is a command whose reply waits for a commit.
+type servedCommand struct {
+	spec       *commandSpec
+	errorClass string // empty unless the reply is an error
+}
+
+// Commit implements server.Protocol.
+func (c *conn) Commit() {
+	c.group.Commit(c.Conn, func(cmd servedCommand, err error) {
+		if err != nil {
+			c.w.fail(executorError(err))
+			cmd.errorClass = c.w.class
+		}
+		c.s.cfg.Metrics.count(cmd.spec, cmd.errorClass)
+	})
 }
 
 // shouldAbortReply reports whether the reply exceeds its size limit or the command was aborted.
@@ -380,6 +400,7 @@ func (c *conn) do(cmd command.Command) (command.Result, errorReply) {
 	header := cmd.Head()
 	header.MaxResponseBytes = tenant.UnreservedBytes
 	header.Yield = c.yield
+	header.Commits = &c.group.Commits
 	r, err := c.client.Do(c.ctx, cmd)
 	if err != nil {
 		return r, executorError(err)

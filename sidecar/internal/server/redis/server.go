@@ -56,7 +56,6 @@ func New(cfg Config, listener net.Listener, l *locks.Locker) *Server {
 		scripts:     newScriptCache(),
 		started:     time.Now(),
 	}
-	s.net.ReadAhead = cfg.Batching
 	for name, cmd := range s.table {
 		cmd.successes = cfg.Metrics.successes[name]
 	}

@@ -1,5 +1,5 @@
 --TEST--
-read_and_close locks with session_locking=On, but not with writers or merge
+read_and_close waits with session_locking=On, but not with writers or merge
 --FILE--
 <?php
 require __DIR__ . '/support.inc';
@@ -29,6 +29,16 @@ foreach (['On', 'writers', 'merge'] as $locking) {
         session_abort();
     }
 }
+ini_set('coatcheck.session_locking', 'On');
+ini_set('coatcheck.lock_failure', 'unlocked');
+error_clear_last();
+var_dump(@start_session('read', ['read_and_close' => true]), str_contains(error_get_last()['message'], 'timed out'));
+
+// PHP converts the option to an integer, so this session stays open and needs its lock.
+start_session('other', ['read_and_close' => '0.5']);
+var_dump(coatcheck_session_info()['locked']);
+session_abort();
+
 ini_set('coatcheck.session_locking', 'writers');
 session_set_save_handler(new Wrapped());
 var_dump(start_session('read', ['read_and_close' => true]), $_SESSION['n']);
@@ -40,5 +50,8 @@ writers reader: 1
 writers writer: busy
 merge reader: 1
 merge writer: 1
+bool(true)
+bool(true)
+bool(true)
 bool(true)
 int(1)

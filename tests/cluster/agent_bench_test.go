@@ -55,6 +55,13 @@ func compareAgentWithRedis(b *testing.B, fsyncDelay time.Duration) {
 		b.Run(fmt.Sprint("cycle/", clients), func(b *testing.B) { compareTargets(b, targets, workers) })
 	}
 
+	readers := slices.Clone(targets)
+	for i := range readers {
+		readers[i].run(b, workers[:1], 100*ms) // creates the session
+		readers[i].ReadAndClose = true
+	}
+	b.Run("read_and_close", func(b *testing.B) { compareTargets(b, readers, workers[:1]) })
+
 	var keys []string
 	for i := range 100 {
 		key, value := fmt.Sprint("key", i), strings.Repeat("v", 100)

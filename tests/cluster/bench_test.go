@@ -28,6 +28,8 @@ type benchTarget struct {
 	Session  string
 	End      time.Duration
 	Keys     []string // if set, a cycle reads these keys instead of a session
+	// ReadAndClose makes a cycle only read its session, which the worker must have written before.
+	ReadAndClose bool
 }
 
 // startReplicatedRedis starts a Redis primary and replica without persistence, and connects to the
@@ -85,9 +87,9 @@ func startTargets(b *testing.B, program string) []benchTarget {
 		return generateSessionIDs(func(id string) bool { return (cl.leaderOf(id) == n) == local })
 	}
 	return []benchTarget{
-		{name + ", standalone", "coatcheck", standalone.Socket(), generateSessionIDs(nil), "", 0, nil},
-		{name + ", local leader", "coatcheck", n.Socket(), sessionsLedBy(true), "", 0, nil},
-		{name + ", remote leader", "coatcheck", n.Socket(), sessionsLedBy(false), "", 0, nil},
+		{name: name + ", standalone", Handler: "coatcheck", Socket: standalone.Socket(), sessions: generateSessionIDs(nil)},
+		{name: name + ", local leader", Handler: "coatcheck", Socket: n.Socket(), sessions: sessionsLedBy(true)},
+		{name: name + ", remote leader", Handler: "coatcheck", Socket: n.Socket(), sessions: sessionsLedBy(false)},
 	}
 }
 
@@ -141,7 +143,7 @@ func median[T any](sorted []T) T { return sorted[len(sorted)/2] }
 // adds another daemon binary.
 func BenchmarkVersusRedis(b *testing.B) {
 	redis, socket := startReplicatedRedis(b, func(primary string) string { return primary })
-	targets := []benchTarget{{"phpredis, WAIT 1", "redis", socket, generateSessionIDs(nil), "", 0, nil}}
+	targets := []benchTarget{{name: "phpredis, WAIT 1", Handler: "redis", Socket: socket, sessions: generateSessionIDs(nil)}}
 	for _, program := range append([]string{harness.Binary}, strings.Fields(os.Getenv("BENCH_OLD"))...) {
 		targets = append(targets, startTargets(b, program)...)
 	}

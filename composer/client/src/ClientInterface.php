@@ -177,6 +177,7 @@ interface ClientInterface extends KeyValueInterface
      *     return the data without the lock
      * @param string $prefix the session namespace
      * @param int $copy here and in the other session methods, SessionOpenResult::$copy
+     * @param bool $readOnly without a token, waits like a request for the lock and then only reads
      *
      * @throws BusyException if the wait times out and $policy is "fail"
      * @throws InvalidArgumentException if a duration is out of range
@@ -191,6 +192,7 @@ interface ClientInterface extends KeyValueInterface
         string $prefix = '',
         ?string $route = null,
         int $copy = 0,
+        bool $readOnly = false,
     ): SessionOpenResult;
 
     /**

@@ -24,6 +24,9 @@ final class ManagedSession
     /** The encodings of an empty $_SESSION: php, php_serialize, igbinary and msgpack. */
     private const EMPTY_SESSIONS = ['', 'a:0:{}', "\0\0\0\2\x14\0", "\x90"];
 
+    /** An unacknowledged touch includes the data. Beyond this size, waiting for a response is cheaper. */
+    private const MAX_UNACKNOWLEDGED_BYTES = 32 * 1024;
+
     /** The result of open(); null until it succeeds. */
     public ?SessionOpenResult $opened = null;
 
@@ -75,7 +78,9 @@ final class ManagedSession
     {
         $this->opened = null;
         $this->locking = $locking ?? $this->options->locking;
-        $wantsLock = $this->locking === SessionOptions::LOCK
+        // A holder must not wait for itself.
+        $isReadInTurn = $this->locking === SessionOptions::LOCK && !$this->mayBeLocked && RequestContext::isReadAndClose();
+        $wantsLock = ($this->locking === SessionOptions::LOCK && !$isReadInTurn)
             || ($this->locking === SessionOptions::LOCK_WRITERS && !RequestContext::isReadAndClose());
         if (!$wantsLock) {
             $this->release();
@@ -96,6 +101,7 @@ final class ManagedSession
                 $this->options->lockFailure,
                 $this->options->prefix,
                 copy: $this->copy,
+                readOnly: $isReadInTurn,
             );
         } catch (CoatcheckException $exception) {
             // If the lock may have been granted, release() must still release it.
@@ -114,10 +120,10 @@ final class ManagedSession
         return $opened;
     }
 
-    /** Reports whether open() requested the lock but continued without it. */
+    /** Reports whether open() waited for the lock but continued without it. */
     public function lacksLock(): bool
     {
-        return $this->token !== '' && $this->opened !== null && !$this->opened->isLocked;
+        return $this->opened !== null && !$this->opened->isLocked && ($this->token !== '' || $this->opened->hasTimedOut);
     }
 
     /** True only if the daemon confirms that this process holds the lock. */
@@ -205,6 +211,10 @@ final class ManagedSession
             $params += $isBookkeeping && $this->revision !== 0 ? ['bookkeeping' => true] : [];
         }
         $this->hasUnsavedId = false; // a failed write must not be followed by an empty one
+        if ($isTouch && $release && $this->tryToNotifyTouch($params + $onDemand)) {
+            $this->mayBeLocked = false;
+            return;
+        }
         try {
             $response = $this->client->call('session.commit', $params);
             if (!$response['stored']) {
@@ -287,6 +297,20 @@ final class ManagedSession
         } catch (CoatcheckException $exception) {
             return $exception;
         }
+    }
+
+    /**
+     * Sends a touch without waiting for the response, if nothing depends on it: no script can look
+     * at the lock after PHP's final write, and the next request is willing to wait for it.
+     *
+     * @param array<string, mixed> $params including the data, which the daemon cannot ask for
+     */
+    private function tryToNotifyTouch(array $params): bool
+    {
+        $isPlainTouch = $this->revision !== 0 && strlen($params['data']) <= self::MAX_UNACKNOWLEDGED_BYTES;
+        return $isPlainTouch && $this->usableToken() !== '' && $this->options->waitSeconds > 0
+            && $this->client instanceof Client && RequestContext::isFinalWrite()
+            && $this->client->tryToNotifyCommit($params);
     }
 
     /** @return array<string, mixed> */

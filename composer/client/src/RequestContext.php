@@ -88,12 +88,24 @@ final class RequestContext
     /** PHP does not tell session handlers about session_start(['read_and_close' => true]). */
     public static function isReadAndClose(): bool
     {
-        foreach (debug_backtrace() as $call) {
-            if ($call['function'] === 'session_start') {
-                return (bool) ($call['args'][0]['read_and_close'] ?? false);
+        foreach (function_exists('debug_backtrace') ? debug_backtrace() : [] as $call) {
+            if ($call['function'] === 'session_start' && !isset($call['class'])) {
+                return (int) ($call['args'][0]['read_and_close'] ?? 0) !== 0; // as PHP converts it
             }
         }
         return false;
+    }
+
+    /** Reports whether PHP is saving the session at the end of a web request, after all user code. */
+    public static function isFinalWrite(): bool
+    {
+        if (PHP_SAPI === 'cli' || !function_exists('debug_backtrace')) {
+            return false;
+        }
+        $calls = debug_backtrace(DEBUG_BACKTRACE_IGNORE_ARGS);
+        $outermost = end($calls);
+        $isHandler = is_a($outermost['class'] ?? '', \SessionHandlerInterface::class, true);
+        return $isHandler && in_array($outermost['function'], ['write', 'updateTimestamp'], true) && !isset($outermost['file']);
     }
 
     /**

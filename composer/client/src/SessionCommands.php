@@ -20,16 +20,19 @@ trait SessionCommands
         string $prefix = '',
         ?string $route = null,
         int $copy = 0,
+        bool $readOnly = false,
     ): SessionOpenResult {
-        $lock = $token === '' ? [] : [
-            'token' => $token,
+        $lock = $token === '' && !$readOnly ? [] : [
             'wait_ms' => Duration::timeoutToMs($waitSeconds, 'waitSeconds'),
             'policy' => $policy,
         ];
+        if ($readOnly) {
+            $lock['read_only'] = true;
+        }
         if ($token !== '' && $leaseSeconds !== null) {
             $lock['lease_ms'] = Duration::ttlToMs($leaseSeconds, 'leaseSeconds');
         }
-        $params = SessionParams::identify($id, $prefix, copy: $copy) + $lock
+        $params = SessionParams::identify($id, $prefix, $token, $copy) + $lock
             + array_filter([
                 ...RequestContext::describe($route),
                 'same_request' => $id === RequestContext::$createdSessionId,

@@ -22,6 +22,7 @@ final class SessionOpenResult
      * @param int $revision the version of the data; 0 if the session does not exist
      * @param int $copy 0, unless the lock holder destroyed the session during the wait. The data and
      *     the lock then belong to a temporary copy, which later calls select with this number
+     * @param bool $hasTimedOut whether the wait timed out, and the policy allowed reading regardless
      */
     public function __construct(
         public readonly string $data,
@@ -32,6 +33,7 @@ final class SessionOpenResult
         public readonly ?array $holder,
         public readonly int $revision,
         public readonly int $copy,
+        public readonly bool $hasTimedOut = false,
     ) {
     }
 
@@ -59,6 +61,7 @@ final class SessionOpenResult
             is_array($response['holder'] ?? null) ? $response['holder'] : null,
             (int) ($response['revision'] ?? 0),
             (int) ($response['copy'] ?? 0),
+            ($response['timed_out'] ?? false) === true,
         );
     }
 }

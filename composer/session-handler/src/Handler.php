@@ -28,7 +28,7 @@ use Coatcheck\InvalidArgumentException;
  * session_regenerate_id() calls write or destroy, close, open, and read with the new ID.
  *
  * A locked request takes two round trips: read() locks and fetches the session, and write() stores
- * and unlocks it.
+ * and unlocks it. With read_and_close, read() waits for its turn but takes no lock.
  *
  * - A failed read raises a warning and returns false. It never yields an empty session.
  * - Every write carries a fencing token. A rejected write stores nothing, releases the lock and

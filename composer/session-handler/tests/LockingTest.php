@@ -23,6 +23,41 @@ final class LockingTest extends SessionTestCase
         self::assertSame(0, $this->countLocks());
     }
 
+    public function testReadAndCloseWaitsForHolder(): void
+    {
+        $holder = $this->startHolder('shared');
+        self::assertStringContainsString('timed out', $this->request('read', 'shared', [], ['lock_wait' => 0])->body());
+        $reader = $this->request('read', 'shared');
+        Daemon::eventually('the reader is waiting', fn () => ($this->client->heldLocks()[0]['waiters'] ?? 0) === 1);
+        $this->resumeHolder();
+        $holder->body();
+        self::assertSame('{"by":"holder"}', $reader->body());
+    }
+
+    public function testReadAndCloseDoesNotSupersedeHolder(): void
+    {
+        $opened = $this->client->openSession('revoked', 'token');
+        $this->client->forceReleaseSession('revoked');
+        self::assertSame('[]', $this->request('read', 'revoked')->body());
+        self::assertTrue($this->client->commitSession('revoked', $opened->fencingToken, 'n|i:1;', 60, 'token'));
+    }
+
+    public function testUnchangedSessionDoesNotWaitForRelease(): void
+    {
+        $this->request('count', 'idle')->body();
+        $options = ['transport' => 'stream'];
+        $ini = ['session.gc_maxlifetime' => '86400'];
+        $request = $this->request('unchanged', 'idle', ['barrier' => $this->barrierPath()], $options, $ini);
+        $request->awaitOutput('held');
+        $this->daemon->pause();
+        $this->resumeHolder();
+        $body = $request->body();
+        $this->daemon->resume();
+        self::assertSame("held\n", $body);
+        Daemon::eventually('the lock is released', fn () => $this->countLocks() === 0);
+        self::assertGreaterThan(80_000_000, $this->client->sessions('idle')[0]['ttl_ms']);
+    }
+
     public function testKilledHolderReleasesLockImmediately(): void
     {
         $holder = $this->startHolder('killed');

@@ -277,7 +277,7 @@ static zend_result coat_write_other_session(
 	zend_result result = FAILURE;
 
 	coat_set_current(&other, id);
-	if (coat_send_open(&other, false)) {
+	if (coat_send_open(&other, COAT_OPEN_UNLOCKED)) {
 		result = coat_write_session(&other, data, label, maxlifetime);
 	} else {
 		coat_warn(&other, other.id, "failed to write", other.err.message);

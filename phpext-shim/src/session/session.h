@@ -31,6 +31,12 @@ typedef enum {
 	COAT_LOCK_GRANTED,
 } coat_lock_outcome;
 
+typedef enum {
+	COAT_OPEN_UNLOCKED,  /* reads at once */
+	COAT_OPEN_READ_ONLY, /* waits for its turn and reads, without acquiring the lock */
+	COAT_OPEN_LOCKED,
+} coat_open_mode;
+
 typedef struct coat_session {
 	coat_settings settings;
 	pid_t pid;                          /* the process that opened the session */
@@ -76,13 +82,14 @@ void coat_set_current(coat_session *session, zend_string *id);
 bool coat_open_session(coat_session *session, zend_string *id);
 
 /* Opens the current session, with or without the lock. */
-bool coat_send_open(coat_session *session, bool lock);
+bool coat_send_open(coat_session *session, coat_open_mode mode);
 
 /* Returns true if writing `data` would not change the session as this request knows it. */
 bool coat_is_unchanged(const coat_session *session, zend_string *data);
 
 /* Stores `data`, or only extends the session's lifetime if it is unchanged, and atomically releases
- * the lock. A NULL `label` keeps the stored one. Returns false and sets err on failure. */
+ * the lock. A NULL `label` keeps the stored one. Returns false and sets err on failure. At request
+ * shutdown, it does not wait for the response if the session is unchanged. */
 bool coat_send_commit(
 	coat_session *session, zend_string *data, const zend_string *label, zend_long maxlifetime, coat_error *err);
 

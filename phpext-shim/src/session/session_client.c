@@ -7,6 +7,9 @@
 #define COAT_DEFAULT_LIFETIME_S 1440
 #define COAT_MAX_LIFETIME_S (100 * 365 * 86400LL)
 
+/* An unacknowledged touch includes the data. Beyond this size, waiting for a response is cheaper. */
+#define COAT_MAX_UNACKNOWLEDGED_BYTES (32 * 1024)
+
 bool coat_is_current(const coat_session *session, zend_string *id)
 {
 	return strcmp(session->id, ZSTR_VAL(id)) == 0;
@@ -19,6 +22,18 @@ static void coat_put_copy(coat_buffer *out, const coat_session *session)
 	}
 }
 
+static void coat_put_session(coat_buffer *out, const coat_session *session, const char *id, bool with_token)
+{
+	coat_put_string(out, "id", id, strlen(id));
+	if (session->settings.prefix_length > 0) {
+		coat_put_string(out, "prefix", session->settings.prefix, session->settings.prefix_length);
+	}
+	coat_put_string(out, "token", with_token ? session->token : NULL, COAT_TOKEN_LENGTH);
+	if (with_token) {
+		coat_put_copy(out, session);
+	}
+}
+
 /* Any session request may wait up to lock_wait for a daemon that is starting. */
 static coat_buffer *coat_begin_session_request(const coat_session *session, coat_batch *batch, const char *method,
 	const char *id, bool with_token, coat_error *err)
@@ -28,14 +43,7 @@ static coat_buffer *coat_begin_session_request(const coat_session *session, coat
 	coat_batch_begin(batch, coat_connection_get(session->settings.socket), &session->settings, err);
 	batch->wait_ms = session->settings.lock_wait_ms;
 	out = coat_batch_add(batch, method, strlen(method));
-	coat_put_string(out, "id", id, strlen(id));
-	if (session->settings.prefix_length > 0) {
-		coat_put_string(out, "prefix", session->settings.prefix, session->settings.prefix_length);
-	}
-	coat_put_string(out, "token", with_token ? session->token : NULL, COAT_TOKEN_LENGTH);
-	if (with_token) {
-		coat_put_copy(out, session);
-	}
+	coat_put_session(out, session, id, with_token);
 	return out;
 }
 
@@ -193,7 +201,7 @@ static bool coat_was_created_by_request(const coat_session *session)
 	return strcmp(session->id, COAT_G(created_id)) == 0;
 }
 
-static bool coat_handle_open_response(coat_session *session, coat_cursor result)
+static bool coat_handle_open_response(coat_session *session, coat_open_mode mode, coat_cursor result)
 {
 	coat_value locked = coat_map_get(result, "locked", COAT_BOOL);
 	coat_value found = coat_map_get(result, "found", COAT_BOOL);
@@ -213,6 +221,8 @@ static bool coat_handle_open_response(coat_session *session, coat_cursor result)
 	}
 	if (locked.number) {
 		session->lock = COAT_LOCK_GRANTED;
+	} else if (mode == COAT_OPEN_READ_ONLY && !coat_map_get(result, "timed_out", COAT_BOOL).number) {
+		session->lock = COAT_LOCK_NOT_NEEDED;
 	}
 	session->revision = (zend_long)coat_map_get(result, "revision", COAT_INT).number;
 	session->copy = (zend_long)coat_map_get(result, "copy", COAT_INT).number;
@@ -226,8 +236,10 @@ static bool coat_handle_open_response(coat_session *session, coat_cursor result)
 	return true;
 }
 
-bool coat_send_open(coat_session *session, bool lock)
+bool coat_send_open(coat_session *session, coat_open_mode mode)
 {
+	bool lock = mode == COAT_OPEN_LOCKED;
+	bool may_wait = mode != COAT_OPEN_UNLOCKED;
 	const char *policy = coat_lock_failure_name(session->settings.lock_failure);
 	bool was_active = session->token_active;
 	bool is_open;
@@ -236,7 +248,7 @@ bool coat_send_open(coat_session *session, bool lock)
 	coat_batch batch;
 
 	session->is_loaded = false;
-	session->lock = lock ? COAT_LOCK_DENIED : COAT_LOCK_NOT_NEEDED;
+	session->lock = may_wait ? COAT_LOCK_DENIED : COAT_LOCK_NOT_NEEDED;
 	session->token_active = was_active || lock;
 	session->is_successor = COAT_G(has_read_session);
 	if (!was_active) {
@@ -245,10 +257,13 @@ bool coat_send_open(coat_session *session, bool lock)
 	out = coat_begin_session_request(session, &batch, "session.open", session->id, lock, &session->err);
 	if (lock) {
 		batch.locks = COAT_SESSION_LOCK;
-		batch.is_interruptible = true;
 		if (session->settings.lock_lease_ms != 0) {
 			coat_put_int(out, "lease_ms", session->settings.lock_lease_ms);
 		}
+	}
+	if (may_wait) {
+		batch.is_interruptible = true;
+		coat_put_flag(out, "read_only", !lock);
 		coat_put_int(out, "wait_ms", session->settings.lock_wait_ms);
 		coat_put_string(out, "policy", policy, strlen(policy));
 	}
@@ -260,10 +275,10 @@ bool coat_send_open(coat_session *session, bool lock)
 		coat_mark_released(session); /* nothing was sent */
 	}
 	if (is_open) {
-		is_open = coat_handle_open_response(session, response);
+		is_open = coat_handle_open_response(session, mode, response);
 	}
 	session->waited_ms = (zend_long)coat_map_get(response, "waited_ms", COAT_INT).number;
-	if (lock && session->lock != COAT_LOCK_GRANTED) {
+	if (session->lock == COAT_LOCK_DENIED) {
 		coat_describe_holder(session, response);
 	}
 	return is_open;
@@ -305,19 +320,32 @@ static bool coat_is_read_and_close(void)
 		return false;
 	}
 	option = zend_hash_str_find(Z_ARRVAL_P(options), ZEND_STRL("read_and_close"));
-	return option && zend_is_true(option);
+	return option && zval_get_long(option) != 0; /* as PHP converts it */
+}
+
+static coat_open_mode coat_select_open_mode(const coat_session *session)
+{
+	switch (session->settings.session_locking) {
+	case COAT_LOCKING_ON:
+		/* A holder must not wait for itself. */
+		return !session->token_active && coat_is_read_and_close() ? COAT_OPEN_READ_ONLY : COAT_OPEN_LOCKED;
+	case COAT_LOCKING_WRITERS:
+		return coat_is_read_and_close() ? COAT_OPEN_UNLOCKED : COAT_OPEN_LOCKED;
+	default:
+		return COAT_OPEN_UNLOCKED;
+	}
 }
 
 bool coat_open_session(coat_session *session, zend_string *id)
 {
-	zend_long locking = session->settings.session_locking;
-	bool lock = locking == COAT_LOCKING_ON || (locking == COAT_LOCKING_WRITERS && !coat_is_read_and_close());
+	coat_open_mode mode;
 
 	coat_set_current(session, id);
-	if (lock && !session->token_active && !coat_generate_token(session)) {
+	mode = coat_select_open_mode(session);
+	if (mode == COAT_OPEN_LOCKED && !session->token_active && !coat_generate_token(session)) {
 		return false;
 	}
-	return coat_send_open(session, lock);
+	return coat_send_open(session, mode);
 }
 
 static int64_t coat_ttl_ms(zend_long maxlifetime)
@@ -417,6 +445,42 @@ static bool coat_try_commit(coat_session *session, const coat_commit *commit, co
 	return stored.number;
 }
 
+/* Reports whether nothing depends on the response to a touch. That requires PHP's final write, after
+ * which no script can look at the lock; a next request that is willing to wait for it; and a liveness
+ * byte, through which a restarted daemon releases it. */
+static bool coat_may_skip_response(const coat_session *session, const coat_commit *commit)
+{
+	bool is_final_write = !EG(current_execute_data) && strcmp(sapi_module.name, "cli") != 0;
+	bool is_plain_touch = commit->is_touch && session->record == COAT_RECORD_STORED &&
+	                      ZSTR_LEN(commit->data) <= COAT_MAX_UNACKNOWLEDGED_BYTES;
+	bool holds_lock = session->lock == COAT_LOCK_GRANTED && session->token_active;
+	const coat_connection *conn = coat_connection_get(session->settings.socket);
+
+	return is_final_write && is_plain_touch && holds_lock && session->settings.lock_wait_ms > 0 &&
+	       (conn->locks & COAT_SESSION_LOCK) && conn->liveness.state != COAT_LIVENESS_DISABLED;
+}
+
+/* Sends a touch as a notification. Returns false if it has to be sent as a request. */
+static bool coat_try_notify_touch(const coat_session *session, coat_commit commit)
+{
+	coat_connection *conn = coat_connection_get(session->settings.socket);
+	coat_buffer *out = coat_connection_scratch(conn);
+	coat_buffer *release = &conn->unacknowledged_release;
+
+	commit.full_payload = true; /* the daemon cannot ask for it */
+	coat_notification_begin(out, ZEND_STRL("session.commit"));
+	coat_put_session(out, session, session->id, true);
+	coat_put_commit(out, session, &commit);
+	if (coat_request_end(out) > conn->max_frame || !coat_connection_try_send(conn, out)) {
+		return false;
+	}
+	release->length = 0;
+	coat_notification_begin(release, ZEND_STRL("session.release"));
+	coat_put_session(release, session, session->id, true);
+	coat_request_end(release);
+	return true;
+}
+
 bool coat_send_commit(
 	coat_session *session, zend_string *data, const zend_string *label, zend_long maxlifetime, coat_error *err)
 {
@@ -428,6 +492,10 @@ bool coat_send_commit(
 	}
 	commit.is_touch = coat_is_unchanged(session, data);
 	commit.full_payload = commit.is_touch && session->record == COAT_RECORD_MISSING;
+	if (coat_may_skip_response(session, &commit) && coat_try_notify_touch(session, commit)) {
+		coat_mark_released(session);
+		return true;
+	}
 	stored = coat_try_commit(session, &commit, err);
 	if (!stored && err->kind == COAT_ERROR_NONE) {
 		commit.full_payload = true;

@@ -22,10 +22,16 @@ type SessionOpen struct {
 	SameRequest bool `cbor:"5,keyasint,omitzero"`
 	// Wait is how long the client may keep retrying after a Busy response.
 	Wait time.Duration `cbor:"6,keyasint,omitzero"`
+	// ReadOnly makes a request without a Token Busy whenever one with a new Token would be. It is
+	// equivalent to acquiring the lock, reading and releasing it in one step, but records nothing.
+	ReadOnly bool `cbor:"7,keyasint,omitzero"`
 }
 
 // Op implements Command.
 func (*SessionOpen) Op() Op { return OpSessionOpen }
+
+// IgnoresLock reports whether c reads the session regardless of its holder and its waiters.
+func (c *SessionOpen) IgnoresLock() bool { return len(c.Token) == 0 && !c.ReadOnly }
 
 // SessionOpenResponse is the response to SessionOpen.
 type SessionOpenResponse struct {

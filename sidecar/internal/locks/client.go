@@ -66,7 +66,7 @@ func (c *Client) Do(ctx context.Context, cmd command.Command) (command.Result, e
 		cmd.Queued = c.locker.hasWaiters(cmd)
 		return c.tryAcquire(ctx, cmd)
 	case *command.SessionOpen:
-		if len(cmd.Token) > 0 {
+		if !cmd.IgnoresLock() {
 			cmd.Queued = c.locker.hasWaiters(cmd)
 			return c.tryAcquire(ctx, cmd)
 		}
@@ -151,11 +151,15 @@ func (c *Client) tryAcquire(ctx context.Context, cmd command.Acquirer) (command.
 	if !isSession && !claim.Bound {
 		return c.acquireDetached(ctx, cmd)
 	}
-	claim.Bound = true
+	isRead := isSession && open.ReadOnly
+	claim.Bound = !isRead
 	claim.Lease = c.locker.boundLease(cmd, claim.Lease)
 	r, err := c.locker.executeAndNotify(ctx, cmd)
 	if isSession && err == nil && r.Status == command.Busy {
 		open.Generation = open.Response.Generation
+	}
+	if isRead {
+		return r, err
 	}
 	granted := err == nil && r.Status == command.OK
 	mayBeHeld = mayBeHeld || errors.Is(err, command.ErrOutcomeUnknown)

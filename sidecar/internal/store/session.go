@@ -219,14 +219,10 @@ func (sh *shard) openSession(sess *session, c *command.SessionOpen) command.Resu
 }
 
 func (sh *shard) lockAndRead(sess *session, c *command.SessionOpen) command.Result {
-	if len(c.Token) == 0 {
-		// A subsequent destroy gets a higher revision and so fences off this reader.
-		c.Response.FencingToken = sh.nextRevision(c.Now)
-		return sess.read(command.Result{}, c)
-	}
 	held := sess != nil && sess.holder.active(c.Now)
 	isHolder := sess != nil && sess.holder.hasToken(c.Token)
-	if held && !isHolder || !held && c.Queued {
+	isBusy := held && !isHolder || !held && c.Queued
+	if isBusy && !c.IgnoresLock() {
 		r := command.Result{Status: command.Busy}
 		if held {
 			r = sess.holder.busyResult(&c.Response.Grant)
@@ -237,6 +233,11 @@ func (sh *shard) lockAndRead(sess *session, c *command.SessionOpen) command.Resu
 			return r
 		}
 		return sess.read(r, c)
+	}
+	if len(c.Token) == 0 {
+		// A subsequent destroy gets a higher revision and so fences off this reader.
+		c.Response.FencingToken = sh.nextRevision(c.Now)
+		return sess.read(command.Result{}, c)
 	}
 	r := sess.read(command.Result{}, c)
 	if r.Status == command.Refused {

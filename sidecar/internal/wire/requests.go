@@ -108,6 +108,7 @@ type SessionOpenRequest struct {
 	Route       []byte `wire:"route"`
 	Framework   []byte `wire:"framework"`
 	SameRequest bool   `wire:"same_request"`
+	ReadOnly    bool   `wire:"read_only"`
 }
 
 // SessionCommitRequest writes a session or refreshes its TTL.

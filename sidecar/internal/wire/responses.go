@@ -128,14 +128,15 @@ type SessionOpenResponse struct {
 	Locked       bool    `json:"locked"`
 	WaitedMillis int64   `json:"waited_ms"`
 	Revision     uint64  `json:"revision"`
-	Copy         uint64  `json:"copy,omitempty"`   // set if the session was destroyed during the wait
-	Holder       *Holder `json:"holder,omitempty"` // set if another client has the lock
+	TimedOut     bool    `json:"timed_out,omitempty"` // the data was read without awaiting the lock
+	Copy         uint64  `json:"copy,omitempty"`      // set if the session was destroyed during the wait
+	Holder       *Holder `json:"holder,omitempty"`    // set if another client has the lock
 }
 
 // Encode implements Response.
 func (r SessionOpenResponse) Encode(w *Writer) {
 	fields := 6
-	for _, present := range [...]bool{r.Copy != 0, r.Holder != nil} {
+	for _, present := range [...]bool{r.TimedOut, r.Copy != 0, r.Holder != nil} {
 		if present {
 			fields++
 		}
@@ -147,6 +148,9 @@ func (r SessionOpenResponse) Encode(w *Writer) {
 	w.Field("locked").Bool(r.Locked)
 	w.Field("waited_ms").Int(r.WaitedMillis)
 	w.Field("revision").Uint(r.Revision)
+	if r.TimedOut {
+		w.Field("timed_out").Bool(true)
+	}
 	if r.Copy != 0 {
 		w.Field("copy").Uint(r.Copy)
 	}

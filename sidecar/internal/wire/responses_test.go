@@ -13,7 +13,7 @@ func TestResponses_MatchTheirTags(t *testing.T) {
 	holder := Holder{PID: 1, SAPI: "cli", Route: "/a.php", HeldMillis: 2, FencingToken: 3}
 	for _, resp := range []Response{
 		SessionOpenResponse{Data: []byte{}, Found: true},
-		SessionOpenResponse{Data: []byte{}, Locked: true, Copy: 1},
+		SessionOpenResponse{Data: []byte{}, Locked: true, TimedOut: true, Copy: 1},
 		SessionOpenResponse{
 			Data: []byte("a\x00"), FencingToken: 1 << 60, WaitedMillis: 300, Revision: 4,
 			Copy: 1 << 60, Holder: &holder,

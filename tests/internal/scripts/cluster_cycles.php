@@ -4,8 +4,8 @@
  * Benchmarks locked cycles: session_start(), an update of 4 KiB, session_write_close().
  *
  * Each input line is a JSON target with Handler, Socket, Session and End (an hrtime() deadline).
- * If it has Keys, a cycle reads those with one mget instead. Each output line is a JSON array of
- * cycle latencies in nanoseconds.
+ * If it has Keys, a cycle reads those with one mget instead. With ReadAndClose, it only reads the
+ * session. Each output line is a JSON array of cycle latencies in nanoseconds.
  */
 
 declare(strict_types=1);
@@ -25,6 +25,19 @@ function measureMget(object $target, ?Redis $redis): array
         if (count(array_filter($values)) !== count($target->Keys)) {
             throw new RuntimeException("an mget from $target->Socket missed keys");
         }
+    }
+    return $latencies;
+}
+
+/** Returns the latencies of read_and_close until the target's deadline. */
+function measureReads(object $target, ?Redis $redis, int $count): array
+{
+    for ($latencies = []; ($start = hrtime(true)) < $target->End;) {
+        session_id($target->Session);
+        if (!session_start(['read_and_close' => true]) || !replicate($redis) || $_SESSION['n'] !== $count) {
+            throw new RuntimeException("a read from $target->Socket failed");
+        }
+        $latencies[] = hrtime(true) - $start;
     }
     return $latencies;
 }
@@ -50,6 +63,10 @@ while (($line = fgets(STDIN)) !== false) {
     }
     ini_set('session.save_handler', $target->Handler);
     session_save_path($path);
+    if ($target->ReadAndClose) {
+        fwrite(STDOUT, json_encode(measureReads($target, $redis, $counts[$target->Session])) . "\n");
+        continue;
+    }
     for ($latencies = []; ($start = hrtime(true)) < $target->End;) {
         session_id($id = $target->Session);
         $ok = session_start() && replicate($redis) && ($_SESSION['n'] ?? 0) === ($counts[$id] ?? 0);

@@ -2,6 +2,7 @@ package php
 
 import (
 	"crypto/rand"
+	"fmt"
 	"os"
 	"path/filepath"
 	"strings"
@@ -40,6 +41,7 @@ func TestAgent(t *testing.T) {
 		"RestartKeepsLocks":        checkAgentRestart,
 		"RestartKeepsCrashRelease": checkCrashReleaseAfterAgentRestart,
 		"LocksOfLostAgentExpire":   checkLocksOfLostAgentExpire,
+		"ReadAndCloseWaits":        checkReadAndCloseThroughAgent,
 		"Redis":                    checkRedisThroughAgent,
 	} {
 		t.Run(name, func(t *testing.T) { test(t, cluster, other) })
@@ -191,5 +193,20 @@ func checkFastFailure(t *testing.T, cluster *harness.Cluster) {
 		},
 	} {
 		harness.RequireFasterThan(t, name+" without a quorum", 100*time.Millisecond, request)
+	}
+}
+
+// A reader waits for the holder on another agent, whether that changes the session or not.
+func checkReadAndCloseThroughAgent(t *testing.T, cluster *harness.Cluster, other *site) {
+	s := startAgentSite(t, cluster, longLease, "")
+	reader := s.visitor()
+	writer := &visitor{s: other, id: reader.id}
+	for _, script := range []string{"count.php", "untouched.php"} {
+		h := writer.hold(script)
+		read := reader.getAsync("read.php")
+		s.awaitStatus("waiters", 1)
+		h.finish().MustBeOK(t)
+		data := (<-read).MustBeOK(t).Fields["data"]
+		require(t, fmt.Sprint(data) == "map[n:1]", "read %v after %s", data, script)
 	}
 }

@@ -2,7 +2,10 @@ package php
 
 import (
 	"strings"
+	"syscall"
 	"testing"
+
+	"github.com/coatcheck/coatcheck/tests/internal/harness"
 )
 
 func TestLockedRequest_TakesTwoRoundTrips(t *testing.T) {
@@ -26,4 +29,45 @@ func (s *site) countCalls() (calls float64) {
 		}
 	}
 	return calls
+}
+
+func TestReadAndClose_TakesOneRoundTripAndWritesNothing(t *testing.T) {
+	t.Parallel()
+	s := startSite(t, siteConfig{workers: 1, daemon: dataSetting})
+	v := s.visitor()
+	v.get("count.php").MustBeOK(t)
+	v.get("count.php").MustBeOK(t) // moves the session to the protected segment
+
+	calls, journalBytes := s.countCalls(), s.TryMetrics()[journalBytesMetric]
+	require(t, journalBytes > 0, "%s is missing", journalBytesMetric)
+	if got := v.readSession(t, "ini[session.use_strict_mode]=1"); got != `{"n":2}` {
+		t.Errorf("read %s", got)
+	}
+	if got := s.countCalls() - calls; got != 1 {
+		t.Errorf("read_and_close made %v calls, want 1", got)
+	}
+	if got := s.TryMetrics()[journalBytesMetric] - journalBytes; got != 0 {
+		t.Errorf("read_and_close wrote %v bytes to the journal", got)
+	}
+}
+
+const journalBytesMetric = "coatcheck_journal_written_bytes_total"
+
+// The daemon is suspended, so a request that waited for its release would report a timeout.
+func TestUnchangedSession_DoesNotWaitForRelease(t *testing.T) {
+	t.Parallel()
+	s := startSite(t, siteConfig{workers: 1, daemon: dataSetting})
+	v := s.visitor()
+	v.get("count.php").MustBeOK(t)
+	h := v.hold("untouched.php", "ini[session.gc_maxlifetime]=86400")
+	harness.Must(t, syscall.Kill(s.PID(), syscall.SIGSTOP))
+	response := h.finish()
+	harness.Must(t, syscall.Kill(s.PID(), syscall.SIGCONT))
+	response.MustBeOK(t)
+
+	s.awaitStatus("locks", 0)
+	row := s.MustCall("server.sessions").([]any)[0]
+	require(t, harness.Field(t, row, "ttl_ms").(int64) > 80_000_000, "the session was not refreshed: %v", row)
+	v.get("count.php").MustBeOK(t)
+	require(t, v.readSession(t) == `{"n":2}`, "the worker's next request failed")
 }

@@ -5,6 +5,7 @@ declare(strict_types=1);
 namespace Coatcheck\Client\Testing;
 
 use Coatcheck\Client\SessionHandle;
+use Coatcheck\Client\Token;
 
 /**
  * The fake's session.* methods.
@@ -100,6 +101,9 @@ final class Sessions
     private function open(Session $session, array $params): array
     {
         $lock = isset($params['token']) ? $this->lock($session, $params) : [];
+        if (($params['read_only'] ?? false) === true) {
+            $lock = $this->awaitTurn($session, $params);
+        }
         return $lock + [
             'locked' => false,
             'fencing_token' => $this->locks->issueFencingToken(),
@@ -108,6 +112,20 @@ final class Sessions
             'found' => $session->data !== null,
             'revision' => $session->revision,
         ];
+    }
+
+    /**
+     * @param array<string, mixed> $params
+     * @return array<string, mixed> the fields of the response that describe the wait
+     */
+    private function awaitTurn(Session $session, array $params): array
+    {
+        $latestGrant = $session->latestGrant;
+        $token = Token::random();
+        $lock = $this->lock($session, ['token' => $token] + $params);
+        $this->release($session, $token);
+        $session->latestGrant = $latestGrant;
+        return ['locked' => false] + $lock;
     }
 
     /**
@@ -122,7 +140,7 @@ final class Sessions
             if (($params['policy'] ?? 'fail') === 'fail') {
                 throw $busy;
             }
-            return ['holder' => $busy->details['holder'], 'waited_ms' => $busy->details['waited_ms']];
+            return ['timed_out' => true, 'holder' => $busy->details['holder'], 'waited_ms' => $busy->details['waited_ms']];
         }
         $session->latestGrant = $grant['fencing_token'];
         return ['locked' => true] + $grant;

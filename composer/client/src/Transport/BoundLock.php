@@ -29,7 +29,7 @@ final class BoundLock
     {
         [$key, $keyspace] = isset($params['name']) ? ['name', 'bucket'] : ['id', 'prefix'];
         $this->identity = [$key => $params[$key] ?? '', $keyspace => $params[$keyspace] ?? ''];
-        $this->token = $params['token'];
+        $this->token = $params['token'] ?? null; // a read-only open has none
         $this->isShared = ($params['shared'] ?? false) === true || ($params['slots'] ?? 0) > 0;
         $this->isWorkerScoped = ($params['worker'] ?? false) === true;
         $this->coroutineId = Coroutine::id();

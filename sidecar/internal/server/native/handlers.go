@@ -146,7 +146,9 @@ func acquireOrWait[R wire.Response](c *conn, cmd command.Acquirer, waitMillis in
 		c.watchPeerExit()
 	}
 	// A leader election is waited out like a busy lock, but a lost quorum is not.
-	leaderless := locks.MayRetry(cmd, err) && len(cmd.LockClaim().Token) > 0
+	open, isSession := cmd.(*command.SessionOpen)
+	ignoresLock := isSession && open.IgnoresLock()
+	leaderless := locks.MayRetry(cmd, err) && !ignoresLock
 	if waitMillis > 0 && (leaderless || err == nil && res.Status == command.Busy) {
 		return waitForLock(c, detachCommand(cmd), locks.Milliseconds(waitMillis), respond)
 	}

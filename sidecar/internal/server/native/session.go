@@ -57,12 +57,16 @@ func sessionOpen(c *conn, req wire.SessionOpenRequest) (wire.SessionOpenResponse
 	if !readIfBusy && len(req.Policy) > 0 && string(req.Policy) != "fail" {
 		return wire.SessionOpenResponse{}, c.invalidRequest("policy is %q; it must be fail, unlocked or readonly", req.Policy)
 	}
+	if req.ReadOnly && len(req.Token) > 0 {
+		return wire.SessionOpenResponse{}, c.invalidRequest("read_only and token are mutually exclusive")
+	}
 	cmd := &c.reused.open
 	*cmd = command.SessionOpen{
 		Header:      header,
 		Claim:       command.Claim{Token: req.Token, Lease: locks.Milliseconds(req.LeaseMillis), Client: c.clientInfoFor(req.Route)},
 		ReadIfBusy:  readIfBusy,
 		SameRequest: req.SameRequest,
+		ReadOnly:    req.ReadOnly,
 		Wait:        locks.Milliseconds(req.WaitMillis),
 	}
 	client := cmd.Client
@@ -86,6 +90,7 @@ func openResponse(res *acquireResult) wire.SessionOpenResponse {
 		FencingToken: opened.FencingToken,
 		Locked:       opened.Locked,
 		WaitedMillis: (res.waited + time.Millisecond - 1).Milliseconds(), // 0 only without a wait
+		TimedOut:     res.Status == command.Busy,
 		Revision:     opened.Revision,
 		Copy:         res.cmd.Head().Keyspace.Namespace().Copy,
 	}

@@ -1,11 +1,15 @@
 package native
 
 import (
+	"encoding/binary"
 	"fmt"
 	"strings"
+	"syscall"
 	"testing"
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
+	"github.com/coatcheck/coatcheck/sidecar/internal/journal"
+	"github.com/coatcheck/coatcheck/sidecar/internal/store"
 	"github.com/coatcheck/coatcheck/sidecar/internal/wire"
 	"github.com/coatcheck/coatcheck/tools/dev/check"
 )
@@ -160,6 +164,100 @@ func TestSessionDestroy_WaitersShareCopyInFIFOOrder(t *testing.T) {
 	}
 	if holder.mustCall("session.exists", "id", "id") != false || srv.locker.Held() != 1 {
 		t.Errorf("want no session and only the later arrival's lock; %d locks are held", srv.locker.Held())
+	}
+}
+
+// enqueueOpen sends a session.open with request ID 2, and returns once it waits.
+func (srv *testServer) enqueueOpen(params ...any) *rawConn {
+	waiting := srv.locker.Waiting()
+	waiter := srv.dialWithHello()
+	waiter.send(wire.AppendRequest(nil, 2, "session.open", p(append(params, "id", "id", "wait_ms", 60_000)...)))
+	check.Eventually(srv.t, "the request waits", func() bool { return srv.locker.Waiting() == waiting+1 })
+	return waiter
+}
+
+func TestSessionOpen_ReadOnlyWaitsItsTurn(t *testing.T) {
+	srv := startServer(t, nil)
+	cli := srv.connect()
+	commit := func(token string, opened any) {
+		cli.mustCall("session.commit", "id", "id", "token", token, "fencing_token", field(t, opened, "fencing_token"),
+			"data", token, "ttl_ms", 60_000, "release", true)
+	}
+	expectRead := func(reader *rawConn, want string) {
+		t.Helper()
+		if got := reader.expect(2); formatResult(field(t, got, "data")) != want || field(t, got, "locked") != false {
+			t.Errorf("got %v, want %q without the lock", got, want)
+		}
+	}
+	first := cli.mustCall("session.open", "id", "id", "token", "first")
+	early := srv.enqueueOpen("read_only", true)
+	writer := srv.enqueueOpen("token", "second")
+	late := srv.enqueueOpen("read_only", true)
+
+	cli.mustFail(wire.Busy, "wait_timeout", "session.open", "id", "id", "read_only", true, "wait_ms", 1)
+	cli.mustFail(wire.Protocol, "", "session.open", "id", "id", "read_only", true, "token", "t")
+	if got := cli.mustCall("session.open", "id", "id", "read_only", true, "policy", "unlocked"); field(t, got, "timed_out") != true {
+		t.Errorf("a read that did not get its turn returned %v", got)
+	}
+
+	commit("first", first)
+	expectRead(early, "first")
+	commit("second", writer.expect(2))
+	expectRead(late, "second")
+	if held := srv.locker.Held(); held != 0 {
+		t.Errorf("%d locks are held", held)
+	}
+}
+
+func TestSessionOpen_ReadOnlyWaiterReadsCopy(t *testing.T) {
+	srv := startServer(t, nil)
+	holder := srv.connect()
+	holder.login("", "id", "42")
+	holder.mustCall("session.open", "id", "id", "token", "holder")
+	reader := srv.enqueueOpen("read_only", true)
+	holder.mustCall("session.destroy", "id", "id", "token", "holder")
+	if got := reader.expect(2); formatResult(field(t, got, "data")) != "x" {
+		t.Errorf("the waiter read %v", got)
+	}
+	if got := holder.mustCall("session.open", "id", "id", "read_only", true); field(t, got, "found") != false {
+		t.Errorf("a later arrival read %v", got)
+	}
+}
+
+// notify sends a notification, by replacing the header [0, 1, of a request with [2,.
+func (r *rawConn) notify(method string, params ...any) {
+	body := append([]byte{0x93, 2}, wire.AppendRequest(nil, 1, method, p(params...))[7:]...)
+	r.send(binary.BigEndian.AppendUint32(nil, uint32(len(body))), body)
+}
+
+// fullJournal is a journal.Persister that accepts no more data.
+type fullJournal struct{}
+
+func (fullJournal) Ready() error           { return syscall.ENOSPC }
+func (fullJournal) Commit() error          { return syscall.ENOSPC }
+func (fullJournal) CommitKey([]byte) error { return syscall.ENOSPC }
+
+func TestSessionCommit_NotificationAlwaysReleases(t *testing.T) {
+	for name, test := range map[string]struct {
+		persister  journal.Persister
+		ttlMillis  int
+		wantExists bool
+	}{
+		"missing session": {ttlMillis: 60_000, wantExists: true},
+		"invalid request": {ttlMillis: 0},
+		"full journal":    {persister: fullJournal{}, ttlMillis: 60_000},
+	} {
+		t.Run(name, func(t *testing.T) {
+			srv := startServerWith(t, journal.NewLocal(store.New(store.Limits{}), now, test.persister), nil)
+			r := srv.dialWithHello()
+			r.send(wire.AppendRequest(nil, 2, "session.open", p("id", "id", "token", "t")))
+			r.notify("session.commit", "id", "id", "token", "t", "fencing_token", field(t, r.expect(2), "fencing_token"),
+				"touch", true, "data", "x", "ttl_ms", test.ttlMillis, "release", true)
+			r.send(wire.AppendRequest(nil, 3, "session.open", p("id", "id", "token", "next")))
+			if next := r.expect(3); field(t, next, "found") != test.wantExists {
+				t.Errorf("the next request got %v", next)
+			}
+		})
 	}
 }
 

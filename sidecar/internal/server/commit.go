@@ -3,7 +3,7 @@ package server
 import "github.com/coatcheck/coatcheck/sidecar/internal/command"
 
 // maxRetainedResponses is the largest capacity that an idle GroupCommit keeps for reuse.
-const maxRetainedResponses = 4
+const maxRetainedResponses = 32
 
 // GroupCommit lets the writes of a pipeline share one commit. Their responses are encoded as if it
 // had succeeded, and are replaced if it fails. R identifies a request.

@@ -15,6 +15,7 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/transport"
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 	"github.com/coatcheck/coatcheck/sidecar/internal/config"
+	"github.com/coatcheck/coatcheck/sidecar/internal/contention"
 	"github.com/coatcheck/coatcheck/sidecar/internal/journal"
 	"github.com/coatcheck/coatcheck/sidecar/internal/server/native"
 	"github.com/coatcheck/coatcheck/sidecar/internal/tenant"
@@ -62,6 +63,7 @@ func (b *backend) connectPeers() error {
 		Wake: func(keyspace command.Keyspace, session bool, key string) {
 			b.locker.Wake(keyspace, session, key)
 		},
+		Contention: func(q contention.Query) contention.Sample { return b.locker.Contention().Sample(q) },
 	}, b.log)
 	b.node = n
 	return nil

@@ -55,6 +55,7 @@ func (f *frontend) openSockets() error {
 			IsMainSocket:   name == config.DefaultTenant,
 			MaxFrame:       int(f.cfg.Limits.MaxFrame),
 			MessageTimeout: f.cfg.Limits.MessageTimeout,
+			SlowWait:       f.cfg.Lock.SlowWait,
 			Version:        f.version,
 			Log:            f.log,
 			Metrics:        metrics,

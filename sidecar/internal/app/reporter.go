@@ -7,6 +7,7 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/replica"
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 	"github.com/coatcheck/coatcheck/sidecar/internal/config"
+	"github.com/coatcheck/coatcheck/sidecar/internal/contention"
 	"github.com/coatcheck/coatcheck/sidecar/internal/fastcgi"
 	"github.com/coatcheck/coatcheck/sidecar/internal/server/redis"
 	"github.com/coatcheck/coatcheck/sidecar/internal/status"
@@ -63,10 +64,21 @@ func (r *reporter) report(ctx context.Context, q status.Query) status.Report {
 	if r.backend.node != nil && (seesHost(q.Tenant) || q.Members) {
 		report.Cluster = r.backend.node.describe(ctx, q)
 	}
+	if q.Contention {
+		report.Contention = r.fetchContention(ctx, q)
+	}
 	if q.Details {
 		r.addDetails(ctx, &report)
 	}
 	return report
+}
+
+func (r *reporter) fetchContention(ctx context.Context, q status.Query) *status.Contention {
+	collect := r.backend.locker.Contention().Sample
+	if node := r.backend.node; node != nil {
+		collect = func(q contention.Query) contention.Sample { return node.CollectContention(ctx, q) }
+	}
+	return contention.BuildReport(contention.Query{Tenant: q.Tenant, User: q.SessionUser}, collect)
 }
 
 // seesHost reports whether a tenant's reports include the php-fpm pool and the cluster node.

@@ -48,7 +48,7 @@ func NewRoot() *cobra.Command {
 	}
 	root.AddCommand(
 		newServe(), newCheckConfig(), newPing(), newStatus(), newTop(), newDoctor(),
-		newKV(), newLock(), newLocks(), newSessions(),
+		newKV(), newLock(), newLocks(), newContention(), newSessions(),
 		newBackup(), newRestore(), newImport(), newExport(), newJournal(),
 		newMembers(), newCluster(), newExitCodes(),
 	)

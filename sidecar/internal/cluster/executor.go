@@ -10,6 +10,7 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/replica"
 	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/routing"
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
+	"github.com/coatcheck/coatcheck/sidecar/internal/contention"
 	"github.com/coatcheck/coatcheck/sidecar/internal/tenant"
 )
 
@@ -22,6 +23,9 @@ type Host struct {
 
 	// Reservation returns an empty reservation against the tenant's output buffer limit.
 	Reservation func(tenant string) tenant.Reservation
+
+	// Contention returns the sample of this node. Only a Node calls it.
+	Contention func(contention.Query) contention.Sample
 
 	Metrics prometheus.Registerer // optional
 }

@@ -7,6 +7,7 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/membership"
 	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/replica"
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
+	"github.com/coatcheck/coatcheck/sidecar/internal/contention"
 )
 
 // This file is the schema of the requests between nodes. Numbers and CBOR keys are permanent; see
@@ -22,11 +23,12 @@ const (
 
 // Request kinds, sent as the first byte of a request.
 const (
-	requestCommand byte = 1
-	requestWake    byte = 2 // followed by a wakeRequest
-	requestRelay   byte = 3 // followed by a relayHeader and a requestCommand
-	requestAdmin   byte = 4 // followed by an adminRequest
-	requestRelease byte = 5 // followed by a readlease.Request
+	requestCommand    byte = 1
+	requestWake       byte = 2 // followed by a wakeRequest
+	requestRelay      byte = 3 // followed by a relayHeader and a requestCommand
+	requestAdmin      byte = 4 // followed by an adminRequest
+	requestRelease    byte = 5 // followed by a readlease.Request
+	requestContention byte = 6 // followed by a contentionRequest
 )
 
 // Response kinds, sent as the first byte of the response to a command or an adminRequest. All but
@@ -80,6 +82,13 @@ type adminResponse struct {
 	NextServer    uint64                 `cbor:"2,keyasint,omitempty"` // see replica.Engine.Bootstrap
 	Verifications []replica.Verification `cbor:"4,keyasint,omitempty"`
 	Resumed       int                    `cbor:"5,keyasint,omitempty"`
+}
+
+// contentionRequest asks a node for a contention.Sample.
+type contentionRequest struct {
+	Query contention.Query `cbor:"1,keyasint,omitzero"`
+	// AllNodes asks a server to include the samples of the other nodes.
+	AllNodes bool `cbor:"2,keyasint,omitempty"`
 }
 
 // errMalformed is returned when a message from another node cannot be decoded.

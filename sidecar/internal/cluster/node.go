@@ -198,6 +198,8 @@ func (n *Node) Serve(ctx context.Context, from uint64, request []byte, reply fun
 	switch kind, body := splitKind(request); {
 	case kind == requestAdmin && n.engine != nil:
 		go func() { reply(n.serveAdmin(body)) }()
+	case kind == requestContention:
+		go func() { reply(n.serveContention(ctx, body)) }()
 	case kind == requestRelease:
 		reply(nil, n.receiveLeaseRequest(from, body))
 	default:

@@ -178,6 +178,10 @@ type Lock struct {
 	// request delays its visitor, but rejects its write if another request takes the lock. 0
 	// disables renewal: the lock expires with its lease. Named locks are not affected.
 	MaxHold time.Duration `key:"max_hold" default:"720h" min:"0s" max:"720h"`
+
+	// SlowWait is the duration from which a wait for a lock is logged, with the route that waited
+	// and the route that blocked it. 0 disables these messages.
+	SlowWait time.Duration `key:"slow_wait" default:"1s" min:"0s" max:"24h"`
 }
 
 // Session is the section [session].

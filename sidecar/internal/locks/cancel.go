@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
+	"github.com/coatcheck/coatcheck/sidecar/internal/contention"
 )
 
 // Request describes the protocol request on whose behalf a lock is acquired.
@@ -13,6 +14,8 @@ type Request struct {
 	ID uint32
 	// WorkerScoped exempts a bound lock from Client.EndWorkerRequest.
 	WorkerScoped bool
+	// Framework is that of the client, for a session lock.
+	Framework contention.Framework
 }
 
 type requestKey struct{}

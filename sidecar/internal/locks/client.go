@@ -46,6 +46,7 @@ type holdID struct {
 type heldLock struct {
 	holdID
 	client     *command.ClientInfo // nil if unknown
+	user       string              // the client's session user
 	acquiredAt time.Time
 	lease      time.Duration
 	// request is the request that acquired the lock. Its ID is 0 if Cancel must not release it.
@@ -56,6 +57,7 @@ type heldLock struct {
 	renewAt   time.Time   // guarded by Client.mu
 	renewing  bool        // guarded by Client.mu
 	abandoned atomic.Bool // set before the lock is released on the client's behalf
+	changed   atomic.Bool // set once the holder has asked to change the session
 }
 
 // Do executes a command without waiting for a lock. To preserve FIFO order, SessionOpen and
@@ -211,7 +213,7 @@ func newHeldLock(ctx context.Context, cmd command.Acquirer) *heldLock {
 	claim := cmd.LockClaim()
 	return &heldLock{
 		holdID: holdIDOf(cmd, claim.Token), client: claim.Client, acquiredAt: time.Now(),
-		lease: claim.Lease, request: requestOf(ctx),
+		lease: claim.Lease, request: requestOf(ctx), user: cmd.Head().Caller.User,
 	}
 }
 
@@ -263,6 +265,7 @@ func (c *Client) trackLock(ctx context.Context, h *heldLock) bool {
 	case h.granted: // reacquired with the same token
 		h.acquiredAt = old.acquiredAt
 		h.request = old.request
+		h.changed.Store(old.changed.Load())
 	default:
 		return true
 	}
@@ -407,6 +410,9 @@ func (l *Locker) recordHoldEnd(h *heldLock) {
 	if h.granted {
 		l.held.Add(-1)
 		l.cfg.Metrics.Hold.Observe(time.Since(h.acquiredAt).Seconds())
+	}
+	if h.granted && h.session {
+		l.contention.RecordHold(h.route(), h.request.Framework, h.changed.Load())
 	}
 }
 

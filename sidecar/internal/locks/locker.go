@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
+	"github.com/coatcheck/coatcheck/sidecar/internal/contention"
 	"github.com/coatcheck/coatcheck/sidecar/internal/loglimit"
 )
 
@@ -45,6 +46,7 @@ type Locker struct {
 
 	background backgroundTasks
 	bindings   bindings
+	contention *contention.Recorder
 
 	held     atomic.Int64 // number of bound locks of all clients
 	waiting  atomic.Int64 // number of waiters in all queues
@@ -73,7 +75,9 @@ func (id lockID) listedID() lockID {
 
 // New returns a Locker that sends its commands to executor.
 func New(executor command.Executor, cfg Config) *Locker {
+	started := time.Now()
 	return &Locker{
+		contention:       contention.NewRecorder(func() time.Duration { return time.Since(started) }),
 		executor:         executor,
 		cfg:              cfg,
 		limitedLog:       loglimit.Wrap(cfg.Log),
@@ -153,6 +157,7 @@ func wasExecuted(err error) bool { return err == nil || errors.Is(err, command.E
 
 // notifyWaiters wakes the waiters and watches that a command affects.
 func (l *Locker) notifyWaiters(c command.Command, r command.Result) {
+	l.observeHolder(c, r)
 	if l.waiting.Load() > 0 && command.Unblocks(c, r) { // checked first because lockIDOf allocates
 		l.wakeHead(lockIDOf(c))
 	}

@@ -78,14 +78,18 @@ func (t *DurationTotals) add(histogram prometheus.Metric) {
 }
 
 func (m *Metrics) observeWait(d time.Duration, r command.Result, err error) {
-	outcome := "granted"
+	m.Waits.WithLabelValues(WaitOutcome(r, err)).Observe(d.Seconds())
+}
+
+// WaitOutcome describes how a wait ended, for logs and metrics.
+func WaitOutcome(r command.Result, err error) string {
 	switch {
 	case errors.Is(err, ErrClosed), errors.Is(err, ErrStopping), errors.Is(err, context.Canceled):
-		outcome = "dropped"
+		return "dropped"
 	case err != nil:
-		outcome = "failed"
+		return "failed"
 	case r.Status == command.Busy:
-		outcome = "busy"
+		return "busy"
 	}
-	m.Waits.WithLabelValues(outcome).Observe(d.Seconds())
+	return "granted"
 }

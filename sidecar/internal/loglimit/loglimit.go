@@ -31,6 +31,32 @@ func (l *Limiter) Allow(now time.Time) (suppressed int64, ok bool) {
 	return suppressed, true
 }
 
+// budgetRecords is the number of records that a Budget allows per logInterval.
+const budgetRecords = 100
+
+// Budget is for messages of which each one matters, short of a flood. It allows 100 records in ten
+// seconds. The zero value is ready to use.
+type Budget struct {
+	mu        sync.Mutex
+	renewAt   time.Time // guarded by mu
+	remaining int       // guarded by mu
+}
+
+// Allow reports whether a record may be logged.
+func (b *Budget) Allow(now time.Time) bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if !now.Before(b.renewAt) {
+		b.renewAt = now.Add(logInterval)
+		b.remaining = budgetRecords
+	}
+	if b.remaining == 0 {
+		return false
+	}
+	b.remaining--
+	return true
+}
+
 // Wrap returns a logger that emits each message at most once every ten seconds per value of
 // the "tenant" attribute, with a count of the suppressed records. Messages must be constants,
 // because the limiters are never evicted.

@@ -16,6 +16,10 @@ type Query struct {
 	// Details adds Report.Details and Contents.MemoryDetails, which take scans. It requires an
 	// empty Tenant.
 	Details bool
+	// Contention adds Report.Contention. In a cluster, that takes requests to all nodes.
+	Contention bool
+	// SessionUser restricts the session locks in Report.Contention to one owner, unless it is empty.
+	SessionUser string
 }
 
 // The values of Report.Scope on a cluster node.
@@ -40,6 +44,8 @@ type Report struct {
 	Cluster *Cluster `json:"cluster,omitempty"` // nil in standalone mode
 	Tenants []Tenant `json:"tenants,omitempty"` // only in a report on the whole daemon
 	Details *Details `json:"details,omitempty"`
+
+	Contention *Contention `json:"contention,omitempty"`
 }
 
 // Tenant is the usage of one tenant.

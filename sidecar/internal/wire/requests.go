@@ -29,8 +29,9 @@ type SetLivenessRequest struct {
 
 // StatusRequest selects the optional parts of a status report.
 type StatusRequest struct {
-	Members bool `wire:"members"`
-	Details bool `wire:"details"`
+	Members    bool `wire:"members"`
+	Details    bool `wire:"details"`
+	Contention bool `wire:"contention"`
 }
 
 // ServerLocksRequest lists the held locks of a tenant, including session locks.

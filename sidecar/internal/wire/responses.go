@@ -128,15 +128,16 @@ type SessionOpenResponse struct {
 	Locked       bool    `json:"locked"`
 	WaitedMillis int64   `json:"waited_ms"`
 	Revision     uint64  `json:"revision"`
-	TimedOut     bool    `json:"timed_out,omitempty"` // the data was read without awaiting the lock
-	Copy         uint64  `json:"copy,omitempty"`      // set if the session was destroyed during the wait
-	Holder       *Holder `json:"holder,omitempty"`    // set if another client has the lock
+	TimedOut     bool    `json:"timed_out,omitempty"`  // the data was read without awaiting the lock
+	Copy         uint64  `json:"copy,omitempty"`       // set if the session was destroyed during the wait
+	Holder       *Holder `json:"holder,omitempty"`     // set if another client has the lock
+	BlockedBy    string  `json:"blocked_by,omitempty"` // the route that caused most of the wait
 }
 
 // Encode implements Response.
 func (r SessionOpenResponse) Encode(w *Writer) {
 	fields := 6
-	for _, present := range [...]bool{r.TimedOut, r.Copy != 0, r.Holder != nil} {
+	for _, present := range [...]bool{r.TimedOut, r.Copy != 0, r.Holder != nil, r.BlockedBy != ""} {
 		if present {
 			fields++
 		}
@@ -156,6 +157,9 @@ func (r SessionOpenResponse) Encode(w *Writer) {
 	}
 	if r.Holder != nil {
 		w.Field("holder").writeValue(r.Holder)
+	}
+	if r.BlockedBy != "" {
+		w.Field("blocked_by").Text(r.BlockedBy)
 	}
 }
 
@@ -230,13 +234,21 @@ func (r HeldLockRow) Encode(w *Writer) { w.writeValue(r) }
 type LockAcquireResponse struct {
 	FencingToken uint64 `json:"fencing_token"`
 	WaitedMillis int64  `json:"waited_ms"`
+	BlockedBy    string `json:"blocked_by,omitempty"` // the route that caused most of the wait
 }
 
 // Encode implements Response.
 func (r LockAcquireResponse) Encode(w *Writer) {
-	w.Map(2)
+	fields := 2
+	if r.BlockedBy != "" {
+		fields++
+	}
+	w.Map(fields)
 	w.Field("fencing_token").Uint(r.FencingToken)
 	w.Field("waited_ms").Int(r.WaitedMillis)
+	if r.BlockedBy != "" {
+		w.Field("blocked_by").Text(r.BlockedBy)
+	}
 }
 
 // LockRenewResponse identifies the grant that was renewed.

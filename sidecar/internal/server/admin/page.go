@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"net/url"
 	"strconv"
+	"strings"
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 	"github.com/coatcheck/coatcheck/sidecar/internal/locks"
@@ -25,6 +26,7 @@ var templates = template.Must(template.New("").Funcs(template.FuncMap{
 	"size":     status.FormatSize,
 	"duration": status.FormatMillis,
 	"rate":     status.FormatRate,
+	"join":     strings.Join,
 	"cells":    workerCells,
 	"grant":    grantQuery,
 	"chart":    renderChart,
@@ -79,7 +81,7 @@ var notices = map[string]string{
 }
 
 func (s *server) handleStatusPage(w http.ResponseWriter, r *http.Request) {
-	report := s.cfg.Status(r.Context(), status.Query{Members: true, Details: true})
+	report := s.cfg.Status(r.Context(), status.Query{Members: true, Details: true, Contention: true})
 	s.render(w, "status", &statusPage{Report: report, Notice: notices[r.FormValue("notice")], CanRelease: s.canRelease(r)})
 }
 

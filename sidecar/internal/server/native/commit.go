@@ -49,6 +49,9 @@ func (c *conn) commit(req wire.SessionCommitRequest) (wire.SessionCommitResponse
 	if err != nil {
 		return wire.SessionCommitResponse{}, err
 	}
+	if !req.Touch && !req.Bookkeeping {
+		c.client.RecordChange(cmd, req.Token, c.clientInfo)
+	}
 	r, err := c.execute(cmd)
 	switch {
 	case err != nil:

@@ -335,13 +335,12 @@ func (c *conn) executeChecked(cmd command.Command) (command.Result, error) {
 	return r, err
 }
 
-// clientInfoFor records script as the client's current script and returns the updated identity.
-func (c *conn) clientInfoFor(script []byte) *command.ClientInfo {
-	const maxScriptLen = 1 << 10
-	script = script[:min(len(script), maxScriptLen)]
-	if string(script) != c.clientInfo.Route {
+// clientInfoFor records route as the client's current route and returns the updated identity.
+func (c *conn) clientInfoFor(route []byte) *command.ClientInfo {
+	route = route[:min(len(route), maxRouteBytes)]
+	if string(route) != c.clientInfo.Route {
 		info := *c.clientInfo
-		info.Route = string(script)
+		info.Route = sanitizeRoute(route)
 		c.clientInfo = &info
 	}
 	return c.clientInfo

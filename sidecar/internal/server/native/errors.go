@@ -131,6 +131,9 @@ func busyError(res *acquireResult) *wire.Error {
 	}
 	e := newError(wire.Busy, "wait_timeout", message,
 		"waited_ms", res.waited.Milliseconds(), "waiters", res.waiters)
+	if res.blockedBy != "" {
+		e.Details = append(e.Details, wire.Fields("blocked_by", res.blockedBy)...)
+	}
 	if holder != nil {
 		e.Details = append(e.Details, wire.Fields("holder", locks.DescribeHolder(holder, res.Now))...)
 	}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
+	"github.com/coatcheck/coatcheck/sidecar/internal/contention"
 	"github.com/coatcheck/coatcheck/sidecar/internal/locks"
 	"github.com/coatcheck/coatcheck/sidecar/internal/platform"
 	"github.com/coatcheck/coatcheck/sidecar/internal/status"
@@ -108,7 +109,7 @@ func endRequest(c *conn, req wire.EndRequest) (wire.NilResponse, error) {
 
 // serverStatus defers its response only if it has to query php-fpm.
 func serverStatus(c *conn, req wire.StatusRequest) (wire.StatusResponse, error) {
-	query := status.Query{Tenant: c.s.cfg.Tenant.Name, Members: req.Members}
+	query := status.Query{Tenant: c.s.cfg.Tenant.Name, Members: req.Members, Contention: req.Contention, SessionUser: c.sessions.Listable().User}
 	if req.Details {
 		if err := c.requireOperator("view all tenants"); err != nil {
 			return wire.StatusResponse{}, err
@@ -122,7 +123,7 @@ func serverStatus(c *conn, req wire.StatusRequest) (wire.StatusResponse, error) 
 		report.SessionUser = sessionUser
 		return wire.StatusResponse(report), nil
 	}
-	if c.s.cfg.StatusMayBlock || req.Members || req.Details {
+	if c.s.cfg.StatusMayBlock || req.Members || req.Details || req.Contention {
 		return deferResponse(c, &wait{}, respond)
 	}
 	return respond(c.s.net.Context)
@@ -131,9 +132,10 @@ func serverStatus(c *conn, req wire.StatusRequest) (wire.StatusResponse, error) 
 // acquireResult is the outcome of a lock acquisition, including any wait.
 type acquireResult struct {
 	command.Result
-	cmd     command.Acquirer // carries the typed response
-	waited  time.Duration
-	waiters int // number of other waiters, if the lock is Busy
+	cmd       command.Acquirer // carries the typed response
+	waited    time.Duration
+	waiters   int    // number of other waiters, if the lock is Busy
+	blockedBy string // the route that held the lock for most of the wait, if known
 }
 
 // acquireOrWait tries to acquire a lock and passes the result to respond. If the lock is
@@ -150,7 +152,7 @@ func acquireOrWait[R wire.Response](c *conn, cmd command.Acquirer, waitMillis in
 	ignoresLock := isSession && open.IgnoresLock()
 	leaderless := locks.MayRetry(cmd, err) && !ignoresLock
 	if waitMillis > 0 && (leaderless || err == nil && res.Status == command.Busy) {
-		return waitForLock(c, detachCommand(cmd), locks.Milliseconds(waitMillis), respond)
+		return waitForLock(c, &res, locks.Milliseconds(waitMillis), respond)
 	}
 	return finishAcquire(c, &res, err, respond)
 }
@@ -170,11 +172,16 @@ func finishAcquire[R wire.Response](c *conn, res *acquireResult, err error, resp
 
 // waitForLock queues a request for a busy lock. It counts toward the tenant's waiter quota but may
 // exceed it, because a rejected client could proceed without the lock and lose an update.
-func waitForLock[R wire.Response](c *conn, cmd command.Acquirer, timeout time.Duration, respond func(acquireResult) (R, error)) (R, error) {
+func waitForLock[R wire.Response](c *conn, first *acquireResult, timeout time.Duration, respond func(acquireResult) (R, error)) (R, error) {
+	cmd := detachCommand(first.cmd)
+	blocker := first.cmd.LockGrant().Holder
+	blockedAt := first.Now
 	pending := &wait{retainedBytes: retainedSize(cmd.Head().Key, cmd.LockClaim().Token), acquiresLock: true}
 	var waitInQueue locks.WaitFunc
+	var recorded *contention.Wait
 	start := time.Now()
 	pending.beforeRun = func() {
+		recorded = c.s.locker.BeginWait(cmd, blocker, blockedAt)
 		waitInQueue = c.client.Enqueue(cmd)
 		pending.quota = &c.s.cfg.Tenant.Waiters
 		pending.quota.ForceAcquire(1)
@@ -182,6 +189,9 @@ func waitForLock[R wire.Response](c *conn, cmd command.Acquirer, timeout time.Du
 	request := c.lockRequest
 	return deferResponse(c, pending, func(ctx context.Context) (R, error) {
 		r, err := waitInQueue(locks.WithRequest(ctx, &request), timeout)
-		return finishAcquire(c, &acquireResult{Result: r, cmd: cmd, waited: time.Since(start)}, err, respond)
+		res := acquireResult{Result: r, cmd: cmd, waited: time.Since(start)}
+		res.blockedBy = recorded.End(err == nil && r.Status == command.OK)
+		c.s.logSlowWait(&res, err)
+		return finishAcquire(c, &res, err, respond)
 	})
 }

@@ -30,7 +30,11 @@ func lockAcquire(c *conn, req wire.LockAcquireRequest) (wire.LockAcquireResponse
 		if res.Status == command.Busy {
 			return wire.LockAcquireResponse{}, busyError(&res)
 		}
-		return wire.LockAcquireResponse{FencingToken: res.cmd.LockGrant().FencingToken, WaitedMillis: res.waited.Milliseconds()}, nil
+		return wire.LockAcquireResponse{
+			FencingToken: res.cmd.LockGrant().FencingToken,
+			WaitedMillis: res.waited.Milliseconds(),
+			BlockedBy:    res.blockedBy,
+		}, nil
 	})
 }
 

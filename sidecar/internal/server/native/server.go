@@ -12,6 +12,7 @@ import (
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/locks"
 	"github.com/coatcheck/coatcheck/sidecar/internal/locks/liveness"
+	"github.com/coatcheck/coatcheck/sidecar/internal/loglimit"
 	"github.com/coatcheck/coatcheck/sidecar/internal/nearcache"
 	"github.com/coatcheck/coatcheck/sidecar/internal/server"
 	"github.com/coatcheck/coatcheck/sidecar/internal/session"
@@ -34,6 +35,7 @@ type Config struct {
 	Connections    *tenant.Quota  // shared by all servers (limits.connections)
 	MaxFrame       int            // in bytes
 	MessageTimeout time.Duration  // for the handshake and for completing a partial frame
+	SlowWait       time.Duration  // waits for a lock are logged from this duration; 0 for never
 	Version        string         // daemon version, reported in the handshake
 	// UserAliases maps a user name, a UID or "*" to the user whose sessions it shares.
 	UserAliases map[string]string
@@ -66,6 +68,8 @@ type Server struct {
 	ready       atomic.Bool // set by Ready
 	importHolds session.ImportHolds
 	handshakes  handshakeLog
+
+	slowWaitLogs loglimit.Budget
 }
 
 // ErrStarting is returned for requests that arrive before Ready is called.

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
+	"github.com/coatcheck/coatcheck/sidecar/internal/contention"
 	"github.com/coatcheck/coatcheck/sidecar/internal/locks"
 	"github.com/coatcheck/coatcheck/sidecar/internal/session"
 	"github.com/coatcheck/coatcheck/sidecar/internal/wire"
@@ -60,6 +61,7 @@ func sessionOpen(c *conn, req wire.SessionOpenRequest) (wire.SessionOpenResponse
 	if req.ReadOnly && len(req.Token) > 0 {
 		return wire.SessionOpenResponse{}, c.invalidRequest("read_only and token are mutually exclusive")
 	}
+	c.lockRequest.Framework = contention.ParseFramework(req.Framework)
 	cmd := &c.reused.open
 	*cmd = command.SessionOpen{
 		Header:      header,
@@ -91,6 +93,7 @@ func openResponse(res *acquireResult) wire.SessionOpenResponse {
 		Locked:       opened.Locked,
 		WaitedMillis: (res.waited + time.Millisecond - 1).Milliseconds(), // 0 only without a wait
 		TimedOut:     res.Status == command.Busy,
+		BlockedBy:    res.blockedBy,
 		Revision:     opened.Revision,
 		Copy:         res.cmd.Head().Keyspace.Namespace().Copy,
 	}
@@ -109,6 +112,9 @@ func (c *conn) logBusy(id string, client *command.ClientInfo, res acquireResult)
 	if holder := res.cmd.LockGrant().Holder; holder != nil {
 		attrs = append(attrs, "holder_pid", holder.Client.PID, "holder_route", holder.Client.Route)
 	}
+	if res.blockedBy != "" {
+		attrs = append(attrs, "blocked_by", res.blockedBy)
+	}
 	c.s.net.Log.Warn("failed to acquire session lock", attrs...)
 }
 
@@ -121,6 +127,7 @@ func sessionDestroy(c *conn, req wire.SessionDestroyRequest) (wire.BoolResponse,
 	if err != nil {
 		return false, err
 	}
+	c.client.RecordChange(&command.SessionDestroy{Header: header}, req.Token, c.clientInfo)
 	found, err := session.Destroy(c.executeChecked, header, req.Token, uint64(req.Copy))
 	return wire.BoolResponse(found), err
 }

@@ -6,6 +6,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"strings"
 	"testing"
 
 	"github.com/coatcheck/coatcheck/tests/internal/harness"
@@ -62,4 +63,27 @@ func TestDemo_AnnouncesPagesWithTheSameLook(t *testing.T) {
 		t.Errorf("the status page looks like %s, and the demo like %s", statusLook, demoLook)
 	}
 	p.assertNoConsoleErrors()
+}
+
+func TestDemo_ReportFindsSlowRoute(t *testing.T) {
+	demoURL, statusURL := startDemo(t)
+	p := openTab(t, demoURL)
+	p.clickAndWaitForLoad(`a[href="/contention.php"]`)
+	p.waitForText("No request has waited yet.")
+	p.clickAndWaitForLoad("#send")
+	const suggestion = "session_start(['read_and_close' => true]);"
+	p.waitForText(suggestion)
+	const slowRoute = "[...document.querySelectorAll('.cards .card')].find((e) => e.innerText.startsWith('report.php')).innerText"
+	found := p.evaluate(slowRoute)
+	if !strings.Contains(found, suggestion) {
+		t.Errorf("the suggestion is not for report.php: %s", found)
+	}
+	p.assertReadable()
+
+	p.clickAndWaitForLoad("#send-fixed")
+	if bars := p.evaluate("document.querySelectorAll('rect.work').length"); bars != "5" {
+		t.Errorf("the timeline has %s requests, want 5", bars)
+	}
+	p.navigate(statusURL)
+	p.waitForText(suggestion)
 }

@@ -151,3 +151,22 @@ func TestStatusPage_FollowsClusterThroughOutage(t *testing.T) {
 	p.waitForText("The servers and agents are unknown")
 	p.assertNoConsoleErrors()
 }
+
+func TestStatusPage_ShowsContention(t *testing.T) {
+	const route = "<img src=x onerror=alert(1)> export"
+	d := harness.StartDaemon(t, "")
+	p := openTab(t, startAdminProxy(t, d))
+	p.waitForText("No request has waited for a lock.")
+	holder := d.Dial("s")
+	holder.MustCall("session.open", "id", "abc", "token", "t", "route", route, "framework", "symfony")
+	d.MustCall("session.open", "id", "abc", "token", "u", "wait_ms", 5, "policy", "readonly", "route", "cart.show")
+	holder.MustCall("session.release", "id", "abc", "token", "t")
+	p.waitForText("$request->getSession()->save();") // without a reload
+	text := p.evaluate("document.querySelector('#contention tbody').innerText")
+	for _, want := range []string{route, "cart.show", "1 wait, 1 failed", "of 1 times"} {
+		if !strings.Contains(text, want) {
+			t.Errorf("the panel lacks %q:\n%s", want, text)
+		}
+	}
+	p.assertReadable()
+}

@@ -234,3 +234,22 @@ func dialRedis(t *testing.T, d *harness.Daemon, tenant string) *harness.Redis {
 	}
 	return c
 }
+
+func TestIsolation_ContentionIsScopedToTenant(t *testing.T) {
+	d := startDaemon(t, "", "", "")
+	for _, name := range []string{"a", "b"} {
+		c := d.Dial(name)
+		c.MustCall("lock.acquire", "name", "same", "token", "t", "route", "route of "+name)
+		c.MustFail(client.Busy, "wait_timeout", "lock.acquire", "name", "same", "token", "u", "wait_ms", 5)
+	}
+	for socket, want := range map[string]string{"a": "route of a", "b": "route of b", "s": ""} {
+		report := harness.Field(t, d.Dial(socket).MustCall("server.status", "contention", true), "contention")
+		got := ""
+		for _, route := range harness.Field(t, report, "routes").([]any) {
+			got += harness.Field(t, route, "route").(string)
+		}
+		if got != want {
+			t.Errorf("socket %s lists %q, want %q", socket, got, want)
+		}
+	}
+}

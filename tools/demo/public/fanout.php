@@ -50,10 +50,10 @@ function readCounter(string $locking): int
 }
 
 $locking = getLockingMode();
-$address = getenv('COATCHECK_DEMO_ADDRESS') ?: '127.0.0.1:8131';
+$paths = array_map(static fn (int $n): string => "/hit.php?locking=$locking&n=$n", range(0, REQUESTS - 1));
 
 $cookie = resetCounter($locking);
-$responses = (new FanOut($address))->get("/hit.php?locking=$locking&n={n}", REQUESTS, $cookie);
+$responses = FanOut::toDemo()->getAll($paths, $cookie);
 $result = [
     'locking' => $locking,
     'sent' => REQUESTS,

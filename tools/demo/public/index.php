@@ -62,6 +62,12 @@ session_write_close();
         </div>
     </section>
 
+    <section aria-labelledby="contention">
+        <h2 id="contention">Who blocks whom</h2>
+        <p>One slow route makes a visitor’s other requests wait, and coatcheck can tell which.
+            <a href="/contention.php">Find the slow route</a>.</p>
+    </section>
+
     <section aria-labelledby="release">
         <h2 id="release">Releasing an expired lock</h2>
         <p>A acquires a lock for 1 s and sleeps for 1.2 s. The lock expires and B acquires it.

@@ -20,26 +20,29 @@ final class FanOut
     {
     }
 
+    /** Returns an instance for the demo's own web server. */
+    public static function toDemo(): self
+    {
+        return new self(getenv('COATCHECK_DEMO_ADDRESS') ?: '127.0.0.1:8131');
+    }
+
     /**
-     * Requests a path $count times in parallel. {n} in the path is the request's number.
+     * Requests the paths in parallel.
      *
+     * @param list<string> $paths
      * @param array<string, string> $cookies sent with each request
      * @return list<array{status: int, duration_ms: float, body: array<string, mixed>}> in order of
      *     arrival; status 0 means no response
      */
-    public function get(string $path, int $count, array $cookies): array
+    public function getAll(array $paths, array $cookies): array
     {
         $cookie = http_build_query($cookies, '', '; ', PHP_QUERY_RFC3986);
-        // HTTP/1.0 rules out chunked encoding, so the response ends at EOF.
-        $request = "GET $path HTTP/1.0\r\nHost: $this->address\r\nCookie: $cookie\r\n\r\n";
 
         $start = microtime(true);
-        $sockets = [];
-        for ($i = 0; $i < $count; $i++) {
-            $sockets[$i] = $this->connect();
-        }
+        $sockets = array_map(fn () => $this->connect(), $paths);
         foreach (array_filter($sockets) as $i => $socket) {
-            fwrite($socket, str_replace('{n}', (string) $i, $request));
+            // HTTP/1.0 rules out chunked encoding, so the response ends at EOF.
+            fwrite($socket, "GET $paths[$i] HTTP/1.0\r\nHost: $this->address\r\nCookie: $cookie\r\n\r\n");
         }
 
         return $this->readResponses($sockets, $start);

@@ -93,3 +93,21 @@ function renderBar(string $class, float $x, int $y, float $width): string
 {
     return sprintf('<rect class="%s" x="%.1F" y="%d" width="%.1F" height="5" rx="1.5"/>', $class, $x, $y, $width);
 }
+
+/** @param array<string, mixed> $route an entry of the contention report */
+function renderBlockingRoute(array $route): string
+{
+    $waiters = array_map(static fn (array $waiter): string => basename($waiter['route']), $route['waiters']);
+    $suggestion = $route['suggestion'] ?? null;
+
+    return sprintf(
+        '<article class="card"><h3>%s</h3><p class="verdict bad"><strong>%d ms</strong> of waiting caused for %s</p>
+        <p>It left the session unchanged %d of %d times.</p>%s</article>',
+        escapeHtml(basename($route['route'])),
+        $route['waited_ms'],
+        escapeHtml(implode(', ', $waiters)),
+        $route['unchanged'],
+        $route['holds'],
+        $suggestion === null ? '' : sprintf('<p>%s: <code>%s</code></p>', escapeHtml($suggestion['action']), escapeHtml($suggestion['code']))
+    );
+}

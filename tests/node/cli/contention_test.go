@@ -1,0 +1,127 @@
+package cli
+
+import (
+	"encoding/json"
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/coatcheck/coatcheck/sidecar/client"
+	"github.com/coatcheck/coatcheck/tests/internal/harness"
+)
+
+// blockingRoute is an entry in the output of contention --json.
+type blockingRoute struct {
+	Route, Kind      string
+	Waits            int
+	FailedWaits      int `json:"failed_waits"`
+	Holds, Unchanged int
+	Suggestion       struct{ Code string }
+}
+
+func (sh *shell) contention() map[string]blockingRoute {
+	sh.t.Helper()
+	var report struct{ Routes []blockingRoute }
+	r := sh.run("contention", "--json")
+	if err := json.Unmarshal([]byte(r.out), &report); r.code != 0 || err != nil {
+		sh.t.Fatalf("contention --json: %s: %v", r, err)
+	}
+	routes := make(map[string]blockingRoute)
+	for _, route := range report.Routes {
+		routes[route.Route] = route
+	}
+	return routes
+}
+
+func TestContention_SuggestsOnlyForRoutesThatNeverChangeSession(t *testing.T) {
+	sh := newShell(t)
+	sh.expect(0, "No request has waited for a lock in the last hour.\n", "contention")
+	for route, test := range map[string]struct {
+		method    string
+		params    []any
+		unchanged int
+	}{
+		"release":     {"session.release", nil, 1},
+		"touch":       {"session.commit", []any{"touch", true, "data", ""}, 1},
+		"bookkeeping": {"session.commit", []any{"data", "x", "bookkeeping", true}, 1},
+		"write":       {"session.commit", []any{"data", "x"}, 0},
+		"destroy":     {"session.destroy", nil, 0},
+	} {
+		holder := sh.Dial("s")
+		opened := holder.MustCall("session.open", "id", route, "token", "t", "route", route, "framework", "laravel")
+		busy := sh.Dial("s").MustFail(client.Busy, "wait_timeout", "session.open", "id", route, "token", "u", "wait_ms", 5, "route", "cart")
+		if got := harness.Detail(busy, "blocked_by"); got != route {
+			t.Errorf("blocked_by = %v, want %s", got, route)
+		}
+		params := append([]any{"id", route, "token", "t"}, test.params...)
+		if test.method == "session.commit" {
+			params = append(params, "fencing_token", harness.Field(t, opened, "fencing_token"), "ttl_ms", 60_000, "release", true)
+		}
+		holder.MustCall(test.method, params...)
+
+		want := blockingRoute{Route: route, Kind: "session", Waits: 1, FailedWaits: 1, Holds: 1, Unchanged: test.unchanged}
+		if test.unchanged == 1 {
+			want.Suggestion.Code = "->readOnlySession()"
+		}
+		if got := sh.contention()[route]; got != want {
+			t.Errorf("got %+v, want %+v", got, want)
+		}
+	}
+	if text := sh.run("contention").out; strings.Count(text, "->readOnlySession()") != 3 || !strings.Contains(text, "cart (") {
+		t.Errorf("the report lacks three suggestions or the waiter:\n%s", text)
+	}
+
+	unlocked := sh.Dial("s")
+	opened := unlocked.MustCall("session.open", "id", "other", "route", "release")
+	unlocked.MustCall("session.commit", "id", "other", "fencing_token", harness.Field(t, opened, "fencing_token"), "data", "x", "ttl_ms", 60_000)
+	if got := sh.contention()["release"]; got.Suggestion.Code != "" {
+		t.Errorf("after a write without the lock: %+v", got)
+	}
+}
+
+func TestContention_CountsAndLogsCanceledWaitOnce(t *testing.T) {
+	sh := newShell(t, "lock.slow_wait = '1ns'\n")
+	sh.Dial("s").MustCall("session.open", "id", alice, "token", "t", "route", "export\x1b[2J\u202e"+strings.Repeat("x", 1000))
+	waiter := sh.Dial("s")
+	failed := make(chan error, 1)
+	go func() {
+		_, err := waiter.Call(t.Context(), "session.open", harness.Params("id", alice, "token", "u", "wait_ms", 600_000, "route", "cart"))
+		failed <- err
+	}()
+	eventually(t, "the request waits", func() (bool, string) {
+		locks := sh.locks()
+		return locks[0].Waiters == 1, fmt.Sprint(locks)
+	})
+	waiter.Close()
+	if <-failed == nil {
+		t.Fatal("the lock was granted twice")
+	}
+	sh.AwaitLog("slow lock wait")
+
+	route := "export?[2J?" + strings.Repeat("x", 242)
+	if got := sh.contention(); got[route].FailedWaits != 1 {
+		t.Errorf("report = %+v, want one failed wait for %s", got, route)
+	}
+	log := sh.Log()
+	if strings.Count(log, "slow lock wait") != 1 || !strings.Contains(log, route) || !strings.Contains(log, "cart") {
+		t.Errorf("want one message with both routes:\n%s", log)
+	}
+	if strings.Contains(log+sh.run("contention").out+sh.run("contention", "--json").out, alice) {
+		t.Error("a session ID is revealed")
+	}
+}
+
+func TestContention_CoversNamedLocksWithoutTheirNames(t *testing.T) {
+	sh := newShell(t, "lock.slow_wait = '1h'\n")
+	sh.Dial("s").MustCall("lock.acquire", "name", "session:"+alice, "token", "t", "route", "import")
+	sh.Dial("s").MustFail(client.Busy, "wait_timeout", "lock.acquire", "name", "session:"+alice, "token", "u", "wait_ms", 5)
+	if got, want := sh.contention()["import"], (blockingRoute{Route: "import", Kind: "lock", Waits: 1, FailedWaits: 1}); got != want {
+		t.Errorf("got %+v, want %+v", got, want)
+	}
+	if strings.Contains(sh.run("contention", "--json").out, alice) {
+		t.Error("the report contains the lock's name")
+	}
+	if strings.Contains(sh.Log(), "slow lock wait") {
+		t.Error("a wait below lock.slow_wait was logged")
+	}
+}

@@ -55,8 +55,8 @@ typedef struct coat_session {
 	zend_long fencing_token;
 	zend_long revision; /* of `data` */
 	zend_long waited_ms;
-	zend_string *data;                 /* as last read or written, on the request heap; or NULL */
-	coat_error err;                    /* why session.open failed */
+	zend_string *data;                /* as last read or written, on the request heap; or NULL */
+	coat_error err;                   /* why session.open failed */
 	char holder[COAT_ROUTE_MAX + 96]; /* describes the competing holder, for warnings */
 } coat_session;
 

@@ -326,13 +326,13 @@ static bool coat_is_read_and_close(void)
 static coat_open_mode coat_select_open_mode(const coat_session *session)
 {
 	switch (session->settings.session_locking) {
-	case COAT_LOCKING_ON:
-		/* A holder must not wait for itself. */
-		return !session->token_active && coat_is_read_and_close() ? COAT_OPEN_READ_ONLY : COAT_OPEN_LOCKED;
-	case COAT_LOCKING_WRITERS:
-		return coat_is_read_and_close() ? COAT_OPEN_UNLOCKED : COAT_OPEN_LOCKED;
-	default:
-		return COAT_OPEN_UNLOCKED;
+		case COAT_LOCKING_ON:
+			/* A holder must not wait for itself. */
+			return !session->token_active && coat_is_read_and_close() ? COAT_OPEN_READ_ONLY : COAT_OPEN_LOCKED;
+		case COAT_LOCKING_WRITERS:
+			return coat_is_read_and_close() ? COAT_OPEN_UNLOCKED : COAT_OPEN_LOCKED;
+		default:
+			return COAT_OPEN_UNLOCKED;
 	}
 }
 

@@ -125,3 +125,32 @@ func TestContention_CoversNamedLocksWithoutTheirNames(t *testing.T) {
 		t.Error("a wait below lock.slow_wait was logged")
 	}
 }
+
+func TestContention_ChargesEveryHolderThatAReaderWaitsFor(t *testing.T) {
+	sh := newShell(t)
+	sh.Dial("s").MustCall("session.open", "id", alice, "token", "first", "route", "login")
+	opened := make(chan error)
+	enqueue := func(position int, params ...any) {
+		c := sh.Dial("s")
+		go func() {
+			_, err := c.Call(t.Context(), "session.open", harness.Params(append(params, "id", alice, "wait_ms", 600_000)...))
+			opened <- err
+		}()
+		eventually(t, "the request waits", func() (bool, string) {
+			locks := sh.locks()
+			return locks[0].Waiters == position, fmt.Sprint(locks)
+		})
+	}
+	enqueue(1, "token", "second", "route", "export")
+	enqueue(2, "read_only", true, "route", "poll")
+	sh.MustCall("session.release", "id", alice, "token", "first")
+	harness.Must(t, <-opened)
+	// This attempt ensures that the daemon has seen the second holder before it leaves.
+	sh.Dial("s").MustFail(client.Busy, "wait_timeout", "session.open", "id", alice, "token", "third")
+	sh.MustCall("session.release", "id", alice, "token", "second")
+	harness.Must(t, <-opened)
+
+	if got := sh.contention(); len(got) != 2 || got["login"].Waits != 2 || got["export"].Waits != 1 || got["export"].FailedWaits != 0 {
+		t.Errorf("report = %+v, want two waits for login and one for export", got)
+	}
+}

@@ -35,7 +35,7 @@ final class ThrowsTagsTest extends TestCase
         'Labeler' => ['__construct', 'formatId', 'keyPath', 'find'],
         'LimiterTrait' => ['sleep'],
         'LockWaited' => ['__construct'],
-        'Payload' => ['__construct', 'format', 'equals', 'equalsExceptBookkeeping'],
+        'Payload' => ['__construct', 'format', 'equals', 'equalsExceptBookkeeping', 'equalsExceptNavigation'],
         'ReplacedIds' => ['__construct'],
         'TagIndex' => ['generateId', 'bucket', 'itemKey', 'extractIds', 'buildDeleteCalls', 'buildInsertCalls'],
         'TaggedStore' => ['__construct', 'tags', 'hasSeparateLockStore', 'getPrefix', '__call'],

@@ -201,14 +201,14 @@ func TestSuggestion_IsWithheldIfChangeMayBeUnknown(t *testing.T) {
 	}
 }
 
-func TestRecorder_BoundsRoutesPerTenant(t *testing.T) {
+func TestRecorder_BoundsRoutesPerTenantAndUser(t *testing.T) {
 	f := newFixture()
 	const routes = 3 * maxEntries
 	for i := range routes {
 		f.block(fmt.Sprint("holder", i), route(fmt.Sprint("waiter", i)), 1)
 		f.RecordHold(route(fmt.Sprint("holder", i)), PlainPHP, false)
 	}
-	if b := f.currentBucket("shop"); len(b.blocking) != maxEntries+1 || len(b.usage) != maxEntries+1 {
+	if b := f.currentBucket(route("").owner()); len(b.blocking) != maxEntries+1 || len(b.usage) != maxEntries+1 {
 		t.Errorf("%d pairs and %d routes, want %d and the overflow", len(b.blocking), len(b.usage), maxEntries)
 	}
 	report := f.report()
@@ -218,6 +218,10 @@ func TestRecorder_BoundsRoutesPerTenant(t *testing.T) {
 	f.block("export", Route{Tenant: "blog", Name: "cart"}, 1)
 	if got := BuildReport(Query{Tenant: "blog"}, f.Sample).Routes; len(got) != 1 || got[0].Route != "export" {
 		t.Errorf("another tenant's report: %+v", got)
+	}
+	f.block("export", Route{Tenant: "shop", Session: true, User: "eve", Name: "cart"}, 1)
+	if got := BuildReport(Query{Tenant: "shop", User: "eve"}, f.Sample).Routes; len(got) != 1 || got[0].Route != "export" {
+		t.Errorf("another user's report: %+v", got)
 	}
 }
 

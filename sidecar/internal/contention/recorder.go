@@ -4,7 +4,7 @@
 // did to the session on the holder's node. [BuildReport] combines the samples of all nodes.
 //
 // Recording cannot fail and performs no I/O, and no decision about a request depends on it. Its
-// memory is bounded per tenant, apart from a fixed amount for each waiting request.
+// memory is bounded per tenant and user, apart from a fixed amount for each waiting request.
 package contention
 
 import (
@@ -18,7 +18,7 @@ const Period = time.Hour
 const (
 	interval  = 5 * time.Minute
 	intervals = int64(Period/interval) + 1 // including the current one
-	// maxEntries limits each table of a tenant's interval. Further routes are counted as Other.
+	// maxEntries limits each table of an owner's interval. Further routes are counted as Other.
 	maxEntries = 1000
 )
 
@@ -42,7 +42,12 @@ func (r Route) named(name string) Route {
 }
 
 // overflow returns the route under which r is counted if a table is full.
-func (r Route) overflow() Route { return Route{Tenant: r.Tenant, Session: r.Session, Name: Other} }
+func (r Route) overflow() Route { return r.named(Other) }
+
+// owner identifies the routes that share a limit, so that no user can crowd out another's.
+type owner struct{ tenant, user string }
+
+func (r Route) owner() owner { return owner{tenant: r.Tenant, user: r.User} }
 
 // Pair is a route that held a lock, and the name of a route that waited for it.
 type Pair struct {
@@ -83,7 +88,7 @@ func (u *Usage) add(other Usage) {
 	u.Framework = max(u.Framework, other.Framework)
 }
 
-// bucket holds a tenant's events of one interval.
+// bucket holds an owner's events of one interval.
 type bucket struct {
 	number   int64 // of the interval
 	blocking map[Pair]*Blocking
@@ -95,16 +100,16 @@ type Recorder struct {
 	now func() time.Duration
 
 	mu      sync.Mutex
-	tenants map[string]*[intervals]bucket // guarded by mu
-	queues  map[Lock]*queue               // of the locks that have waiters; guarded by mu
-	blocked map[Route]int                 // current waiters, by holder; guarded by mu
+	owners  map[owner]*[intervals]bucket // guarded by mu
+	queues  map[Lock]*queue              // of the locks that have waiters; guarded by mu
+	blocked map[Route]int                // current waiters, by holder; guarded by mu
 }
 
 // NewRecorder returns an empty Recorder. now returns the monotonic time since any past instant.
 func NewRecorder(now func() time.Duration) *Recorder {
 	return &Recorder{
 		now:     now,
-		tenants: make(map[string]*[intervals]bucket),
+		owners:  make(map[owner]*[intervals]bucket),
 		queues:  make(map[Lock]*queue),
 		blocked: make(map[Route]int),
 	}
@@ -125,15 +130,15 @@ func (r *Recorder) RecordChange(route Route) { r.recordUsage(route, Usage{Change
 func (r *Recorder) recordUsage(route Route, usage Usage) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	ensureEntry(r.currentBucket(route.Tenant).usage, route, route.overflow()).add(usage)
+	ensureEntry(r.currentBucket(route.owner()).usage, route, route.overflow()).add(usage)
 }
 
 // currentBucket requires that r.mu is held.
-func (r *Recorder) currentBucket(tenant string) *bucket {
-	buckets := r.tenants[tenant]
+func (r *Recorder) currentBucket(o owner) *bucket {
+	buckets := r.owners[o]
 	if buckets == nil {
 		buckets = new([intervals]bucket)
-		r.tenants[tenant] = buckets
+		r.owners[o] = buckets
 	}
 	number := int64(r.now() / interval)
 	b := &buckets[number%intervals]
@@ -177,7 +182,7 @@ func (r *Recorder) Sample(q Query) Sample {
 	defer r.mu.Unlock()
 	var sample Sample
 	current := int64(r.now() / interval)
-	for _, buckets := range r.tenants {
+	for _, buckets := range r.owners {
 		for _, b := range buckets {
 			if current-b.number < intervals {
 				b.addTo(&sample, q)

@@ -37,7 +37,7 @@ func (f Framework) suggestion() *status.Suggestion {
 	case Symfony:
 		return &status.Suggestion{Action: "Close the session right after its last read", Code: "$request->getSession()->save();"}
 	default:
-		return &status.Suggestion{Action: "Start the session like this", Code: "session_start(['read_and_close' => true]);"}
+		return &status.Suggestion{Action: "Unless the route keeps the session alive, start it like this", Code: "session_start(['read_and_close' => true]);"}
 	}
 }
 

@@ -177,7 +177,7 @@ func (w *Wait) End(succeeded bool) (blockedBy string) {
 	if len(shares) == 0 {
 		return ""
 	}
-	table := r.currentBucket(w.route.Tenant).blocking
+	table := r.currentBucket(w.route.owner()).blocking
 	for _, s := range shares {
 		blocking := Blocking{Waited: s.waited, Waits: 1, MaxBlocked: s.maxBlocked}
 		if !succeeded {

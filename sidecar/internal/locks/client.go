@@ -412,7 +412,8 @@ func (l *Locker) recordHoldEnd(h *heldLock) {
 		l.cfg.Metrics.Hold.Observe(time.Since(h.acquiredAt).Seconds())
 	}
 	if h.granted && h.session {
-		l.contention.RecordHold(h.route(), h.request.Framework, h.changed.Load())
+		mayHaveChanged := h.changed.Load() || h.abandoned.Load() // a killed holder may have meant to write
+		l.contention.RecordHold(h.route(), h.request.Framework, mayHaveChanged)
 	}
 }
 

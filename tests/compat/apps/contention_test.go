@@ -45,6 +45,18 @@ func TestContention_SuggestionRemovesLaravelWaits(t *testing.T) {
 	}
 }
 
+func TestContention_NewCSRFTokenIsAChange(t *testing.T) {
+	t.Parallel()
+	s := startSite(t, siteConfig{app: "laravel", workers: 6, env: map[string]string{"SHOP_ROTATES_TOKEN": "1"}})
+	b := s.newBrowser()
+	b.expectBody("/count", "1")
+	b.loadDashboard(func() { s.awaitStatus("locks", 1) })
+	_, entry, _ := strings.Cut(s.reportContention(), "widget.7 ")
+	if entry, _, _ = strings.Cut(entry, "\n\n"); !strings.Contains(entry, "0 of 1") || strings.Contains(entry, "readOnlySession") {
+		t.Errorf("the route counts as read-only:\n%s", entry)
+	}
+}
+
 // loadDashboard requests the slow widget, and after awaitSlow the others, four at a time.
 func (b *browser) loadDashboard(awaitSlow func()) {
 	load := func(number int) {

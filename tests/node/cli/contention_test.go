@@ -79,6 +79,18 @@ func TestContention_SuggestsOnlyForRoutesThatNeverChangeSession(t *testing.T) {
 	}
 }
 
+func TestContention_SuggestsNothingForKilledHolder(t *testing.T) {
+	sh := newShell(t)
+	holder := sh.Dial("s")
+	holder.MustCall("session.open", "id", "id", "token", "t", "route", "export")
+	sh.Dial("s").MustFail(client.Busy, "wait_timeout", "session.open", "id", "id", "token", "u", "wait_ms", 5)
+	holder.Close()
+	sh.AwaitMetric("coatcheck_locks_abandoned_total", 1)
+	if got := sh.contention()["export"]; got.Holds != 1 || got.Unchanged != 0 || got.Suggestion.Code != "" {
+		t.Errorf("got %+v, want one hold that may have changed the session", got)
+	}
+}
+
 func TestContention_CountsAndLogsCanceledWaitOnce(t *testing.T) {
 	sh := newShell(t, "lock.slow_wait = '1ns'\n")
 	sh.Dial("s").MustCall("session.open", "id", alice, "token", "t", "route", "export\x1b[2J\u202e"+strings.Repeat("x", 1000))

@@ -252,14 +252,14 @@ final class CoatcheckSessionHandler implements \SessionHandlerInterface, Existen
         if ($session->isReadonly || $this->payload->equals($data, $session->data)) {
             $data = $session->data; // only extends the lifetime
         }
-        $isBookkeeping = $data === $session->data || $this->payload->equalsExceptBookkeeping($data, $session->data);
+        $isBookkeeping = $data === $session->data || $this->payload->equalsExceptNavigation($data, $session->data);
         try {
             $session->commit($data, $label, isBookkeeping: $isBookkeeping);
         } catch (RefusedException $e) {
             if ($e->getReason() === 'destroyed') {
                 $this->isStale[$session->id] = true;
             }
-            if ($e->getReason() === 'full' || !$isBookkeeping) {
+            if ($e->getReason() === 'full' || !$this->payload->equalsExceptBookkeeping($data, $session->data)) {
                 $this->reportRejectedWrite($session->id, $e);
                 return false;
             }

@@ -15,7 +15,9 @@ use Illuminate\Contracts\Encryption\Encrypter;
 final class Payload
 {
     /** The keys that Laravel maintains on its own. They are always merge keys. */
-    public const BOOKKEEPING_KEYS = ['_token', '_previous', '_flash'];
+    public const BOOKKEEPING_KEYS = ['_token', ...self::NAVIGATION_KEYS];
+
+    private const NAVIGATION_KEYS = ['_previous', '_flash'];
 
     /**
      * @param string $serialization the value of session.serialization: "php" or "json"
@@ -45,10 +47,17 @@ final class Payload
 
     public function equalsExceptBookkeeping(string $a, string $b): bool
     {
-        return $this->applicationData($a) === $this->applicationData($b);
+        return $this->omitKeys($a, self::BOOKKEEPING_KEYS) === $this->omitKeys($b, self::BOOKKEEPING_KEYS);
     }
 
-    private function applicationData(string $data): string
+    /** Reports whether a read-only route could discard the difference. A new CSRF token matters. */
+    public function equalsExceptNavigation(string $a, string $b): bool
+    {
+        return $this->omitKeys($a, self::NAVIGATION_KEYS) === $this->omitKeys($b, self::NAVIGATION_KEYS);
+    }
+
+    /** @param list<string> $keys */
+    private function omitKeys(string $data, array $keys): string
     {
         $data = $this->decrypt($data);
         $attributes = match (true) {
@@ -56,7 +65,7 @@ final class Payload
             $this->serialization === 'json' => json_decode($data, true),
             default => @unserialize($data, ['allowed_classes' => false]),
         };
-        return is_array($attributes) ? serialize(array_diff_key($attributes, array_flip(self::BOOKKEEPING_KEYS))) : $data;
+        return is_array($attributes) ? serialize(array_diff_key($attributes, array_flip($keys))) : $data;
     }
 
     private function decrypt(string $data): string

@@ -11,7 +11,8 @@ use Illuminate\Support\Facades\Event;
 
 /**
  * Twenty routes that a page loads concurrently. Every third one writes the session. The seventh only
- * reads it, but is slow, and SHOP_READ_ONLY makes it a read-only route.
+ * reads it, but is slow, and SHOP_READ_ONLY makes it a read-only route. With SHOP_ROTATES_TOKEN, it
+ * replaces the CSRF token.
  */
 final class Dashboard
 {
@@ -21,6 +22,9 @@ final class Dashboard
             $route = $router->get("/widget/$number/{secret}", static function (Request $request) use ($number): string {
                 if ($number % 3 === 0) {
                     $request->session()->increment('views');
+                }
+                if ($number === 7 && getenv('SHOP_ROTATES_TOKEN')) {
+                    $request->session()->regenerateToken();
                 }
                 usleep($number === 7 ? 1_000_000 : 0);
                 return 'widget';

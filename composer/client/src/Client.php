@@ -97,18 +97,6 @@ final class Client implements ClientInterface
         return $this->transport->call($method, $params);
     }
 
-    /**
-     * @param array<string, mixed> $params
-     *
-     * @see Transport\ConnectionPool::tryToNotifyCommit()
-     *
-     * @internal
-     */
-    public function tryToNotifyCommit(array $params): bool
-    {
-        return $this->transport instanceof StreamTransport && $this->transport->tryToNotifyCommit($params);
-    }
-
     public function pipeline(array $calls): array
     {
         return $this->transport->pipeline($calls);

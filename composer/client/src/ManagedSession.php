@@ -4,6 +4,7 @@ declare(strict_types=1);
 
 namespace Coatcheck\Client;
 
+use Coatcheck\Client\Transport\StreamTransport;
 use Coatcheck\ConnectionException;
 use Coatcheck\Exception as CoatcheckException;
 use Coatcheck\OutcomeUnknownException;
@@ -308,9 +309,10 @@ final class ManagedSession
     private function tryToNotifyTouch(array $params): bool
     {
         $isPlainTouch = $this->revision !== 0 && strlen($params['data']) <= self::MAX_UNACKNOWLEDGED_BYTES;
+        $transport = $this->client->getTransport();
         return $isPlainTouch && $this->usableToken() !== '' && $this->options->waitSeconds > 0
-            && $this->client instanceof Client && RequestContext::isFinalWrite()
-            && $this->client->tryToNotifyCommit($params);
+            && $transport instanceof StreamTransport && RequestContext::isFinalWrite()
+            && $transport->tryToNotifyCommit($params);
     }
 
     /** @return array<string, mixed> */

@@ -24,7 +24,12 @@ final class RequestContext
     /** "laravel" or "symfony", which selects the advice of the contention report. */
     public static string $framework = '';
 
-    /** @var list<LockWait> */
+    /**
+     * The arguments of each LockWait. Loading that class could fail the request that has waited, if
+     * the process is out of file descriptors.
+     *
+     * @var list<array{?string, float, string, string}>
+     */
     private static array $waits = [];
 
     /**
@@ -73,7 +78,7 @@ final class RequestContext
             throw $e;
         } finally {
             if (isset($outcome['blocked_by']) && count(self::$waits) < self::MAX_WAITS) {
-                self::$waits[] = new LockWait($lock, $outcome['waited_ms'] / 1000, $params['route'] ?? '', $outcome['blocked_by']);
+                self::$waits[] = [$lock, $outcome['waited_ms'] / 1000, $params['route'] ?? '', $outcome['blocked_by']];
             }
         }
     }
@@ -81,7 +86,8 @@ final class RequestContext
     /** @return list<LockWait> the waits of this request since the previous call */
     public static function takeWaits(): array
     {
-        [$waits, self::$waits] = [self::$waits, []];
+        $waits = array_map(static fn (array $wait) => new LockWait(...$wait), self::$waits);
+        self::$waits = [];
         return $waits;
     }
 

@@ -34,8 +34,9 @@ ini_set('coatcheck.lock_failure', 'unlocked');
 error_clear_last();
 var_dump(@start_session('read', ['read_and_close' => true]), str_contains(error_get_last()['message'], 'timed out'));
 
-// PHP converts the option to an integer, so this session stays open and needs its lock.
-start_session('other', ['read_and_close' => '0.5']);
+// PHP converts the option to an integer, so this session stays open and needs its lock. PHP 8.5
+// rejects fractions.
+start_session('other', ['read_and_close' => PHP_VERSION_ID < 80500 ? '0.5' : '0']);
 var_dump(coatcheck_session_info()['locked']);
 session_abort();
 

@@ -35,6 +35,9 @@ final class SwooleTest extends TestCase
     #[DataProvider('scenarios')]
     public function testScenario(string $scenario, array $expected): void
     {
+        if (in_array($scenario, ['signals', 'interrupted waiter'], true)) {
+            TestEnvironment::requirePhpExtensions('pcntl');
+        }
         $this->assertResult($expected, $this->start($scenario));
     }
 

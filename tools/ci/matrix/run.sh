@@ -20,7 +20,7 @@ readonly SUITES="$COMMON_SUITES frankenphp"
 # not packaged for that PHP, suites. Every suite runs on every PHP version and with every framework
 # version, but is not repeated for a second build of the same PHP version unless it is cheap.
 readonly ENVIRONMENTS="
-conda-8.1         bookworm      /opt/php-8.1/bin/%s  pcntl,redis,zlib          $COMMON_SUITES
+conda-8.1         bookworm      /opt/php-8.1/bin/%s  pcntl,redis,sodium,zlib   $COMMON_SUITES
 trixie            trixie        /usr/bin/%s          -                         $COMMON_SUITES
 zts               trixie        /opt/php-zts/bin/%s  redis                     phpt client frankenphp
 sid               sid           /usr/bin/%s          -                         phpt laravel symfony wordpress

@@ -41,7 +41,8 @@ final class Daemon
     }
 
     /**
-     * Writes 16 MiB of incompressible values.
+     * Writes 48 MiB of incompressible values. Eviction samples its victims, so an old value is only
+     * certain enough to go after the memory has been replaced many times.
      *
      * @param (callable(string, string): mixed)|null $write takes a key and a value, and must not
      *     return false; by default it writes cache entries to a bucket of their own
@@ -49,7 +50,7 @@ final class Daemon
     public function overflow(?callable $write = null): void
     {
         $write ??= Client::connect($this->socket)->bucket('overflow')->withEvictableWrites()->set(...);
-        for ($i = 0; $i < 2048; $i++) {
+        for ($i = 0; $i < 6144; $i++) {
             if ($write("overflow$i", random_bytes(8192)) === false) {
                 throw new \RuntimeException("write $i failed");
             }

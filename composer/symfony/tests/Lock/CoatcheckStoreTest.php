@@ -73,7 +73,9 @@ final class CoatcheckStoreTest extends LockStoreContract
         $this->createStore(initialTtl: 20.0)->waitAndSave($key);
         $remaining = $key->getRemainingLifetime();
         $sinceRelease = microtime(true) - $holder->wait();
-        self::assertEqualsWithDelta(20.0, $remaining, $sinceRelease + 0.01);
+        // The time until the daemon has queued the request is deducted too, but the second in the queue is not.
+        self::assertGreaterThan(19.5 - $sinceRelease, $remaining);
+        self::assertLessThanOrEqual(20.0 + $sinceRelease, $remaining);
     }
 
     public function testSerializedKeyWorksInAnotherProcess(): void

@@ -14,7 +14,7 @@ type groupClock struct {
 	// synchronized means that offset has been confirmed since the server started. Until then it
 	// relies on the wall clock, which may have been stepped.
 	synchronized    bool
-	leader          uint64 // replica being tracked
+	term            uint64 // of the leader being tracked
 	persistedOffset int64
 	persistedTime   int64
 }
@@ -58,14 +58,15 @@ func (c *groupClock) now(localTime int64) int64 {
 	return max(localTime+c.offset.Load(), c.floor.Load())
 }
 
-// syncToLeader adjusts the clock to the group time at which the leader sent a heartbeat.
-func (c *groupClock) syncToLeader(leader uint64, leaderTime, localTime int64) {
+// syncToLeader adjusts the clock to the group time at which the leader sent a heartbeat. It
+// starts afresh in each term, because even the same leader may have adopted an earlier time in between.
+func (c *groupClock) syncToLeader(term uint64, leaderTime, localTime int64) {
 	c.floor.Store(max(c.floor.Load(), leaderTime))
 	offset := leaderTime - localTime
-	if leader == c.leader { // the lowest-latency heartbeat gives the best estimate
+	if term == c.term { // the lowest-latency heartbeat gives the best estimate
 		offset = max(offset, c.offset.Load()-1)
 	}
-	c.leader = leader
+	c.term = term
 	c.synchronized = true
 	c.offset.Store(offset)
 }

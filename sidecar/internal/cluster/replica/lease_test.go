@@ -40,6 +40,20 @@ func TestLeases_LaterTermDoesNotReleaseVotes(t *testing.T) {
 	}
 }
 
+// Between its terms, the leader has taken its time from a heartbeat that was 2 s late. A follower
+// that stayed ahead of it would expire its leases early after the next election.
+func TestGroupClock_FollowsTheSameLeaderIntoALaterTerm(t *testing.T) {
+	sim := newBalancedSimulation(t, 1)
+	leader, others := sim.leaderOf(0)
+	from, g := &leader.engine.groups[0], &others[0].engine.groups[0]
+	before := g.clock.offset.Load()
+	heartbeat := envelope{Message: newRaftMessage(pb.MsgHeartbeat, from, g, from.term+2), sentAt: from.clock.now(leader.clock()) - 2000}
+	g.engine.post(func() { g.step(leader.id, heartbeat) })
+	if moved := before - g.clock.offset.Load(); moved < 1900 {
+		t.Errorf("the follower's clock moved back by %d ms, want 2 s", moved)
+	}
+}
+
 // A command that was admitted in one term must not be applied, and so replicated, in a later one.
 func TestLeadership_WaitsForCommandsOfEarlierTerm(t *testing.T) {
 	sim := newBalancedSimulation(t, 1)

@@ -107,7 +107,7 @@ func (g *group) admit(m *envelope) bool {
 		g.suspendVoting()
 		g.heartbeatTerm = m.GetTerm()
 		g.heartbeatSentAt = m.sentAt
-		g.clock.syncToLeader(m.GetFrom(), m.sentAt+m.offset, g.engine.cfg.Clock())
+		g.clock.syncToLeader(m.GetTerm(), m.sentAt+m.offset, g.engine.cfg.Clock())
 		g.persistClock(math.MaxInt64) // an idle group has no new lease to protect
 	case pb.MsgPreVoteResp, pb.MsgVoteResp:
 		if !g.engine.cfg.failpoints.trustWallClock {

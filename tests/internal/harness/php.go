@@ -124,6 +124,8 @@ func (p *Pool) startHTTPServer(t testing.TB, fpm *FastCGI) {
 		},
 	})
 	t.Cleanup(func() {
+		// A client retries a request whose connection is closed, and Close would wait for the retry.
+		p.Web.Listener.Close()
 		p.Web.CloseClientConnections()
 		p.Web.Close()
 		logFile.Close()

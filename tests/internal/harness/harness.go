@@ -93,14 +93,13 @@ func copyExtension() error {
 
 // buildDaemon uses the compiler flags of `make build` in order to share its build cache.
 func buildDaemon() error {
-	if built := os.Getenv("COATCHECK_TEST_DAEMON"); built != "" {
-		Binary = built
-		return nil
-	}
 	args, cgo := []string{"build", "-trimpath", "-ldflags=-s", "-o", Binary}, "CGO_ENABLED=0"
 	if os.Getenv("COATCHECK_TEST_RACE") != "" {
 		args = append(args, "-race")
 		cgo = "CGO_ENABLED=1"
+	} else if built := os.Getenv("COATCHECK_TEST_DAEMON"); built != "" {
+		// Other users run the daemon too, and may have no access to the checkout.
+		return exec.Command("install", "-m", "755", built, Binary).Run()
 	}
 	cmd := exec.Command("go", append(args, "./sidecar/cmd/coatcheck")...)
 	cmd.Dir = Root

@@ -24,7 +24,7 @@ func StartRedis(t testing.TB, options ...string) string {
 	dir := NewDir(t)
 	socket := filepath.Join(dir, "redis.sock")
 	cmd := exec.Command(check.RequireProgram(t, "redis-server"), "--port", "0",
-		"--unixsocket", socket, "--save", "", "--appendonly", "no", "--dir", dir, "--databases", "65536")
+		"--unixsocket", socket, "--save", "", "--appendonly", "no", "--dir", dir)
 	cmd.Args = append(cmd.Args, options...)
 	p := StartProcess(t, filepath.Join(dir, "redis.log"), cmd)
 	Eventually(t, Timeout, "redis-server accepts connections", func() (bool, string) {

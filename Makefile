@@ -2,6 +2,10 @@
 
 GO ?= go
 
+# Only the command line selects tests, not the environment.
+SUITE =
+TEST =
+
 # tools/dev/install.sh links the toolchain that go.mod names here if the installed Go is older.
 export PATH := $(CURDIR)/bin/toolchain:$(PATH)
 
@@ -16,7 +20,7 @@ run: ## Build and serve the demo on http://127.0.0.1:8131
 	$(MAKE) build ext
 	tools/demo/run.sh
 
-test: ## Install dependencies, build, and run the regular tests, or those in SUITE=name (SUITE=list)
+test: ## Install dependencies, build, and run the quick tests, or those in SUITE=name (SUITE=list)
 	tools/ci/test.sh --prepare $(SUITE)
 
 build: ## Build the static binary bin/coatcheck

@@ -30,7 +30,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        suite: [race, memory, browser, slow, portable]
+        suite: [race, memory, browser, full, portable]
     uses: ./.github/workflows/make.yml
     with:
       target: test SUITE=${{ matrix.suite }}

@@ -169,6 +169,7 @@ func (s *backupSite) startWriter() (acknowledged *[backupSessions]atomic.Int64, 
 }
 
 func TestBackup_SurvivesLeaderKillAndRestoresIntoNewCluster(t *testing.T) {
+	check.Slow(t)
 	s := startBackupSite(t, 3)
 	s.writeSessions(1)
 	// The first segment of the backup then ends after about a third of the shards.
@@ -254,6 +255,7 @@ func TestBackup_SurvivesLeaderKillAndRestoresIntoNewCluster(t *testing.T) {
 }
 
 func TestExport_ReadsClusterThroughAgent(t *testing.T) {
+	check.Slow(t)
 	s := startBackupSite(t, 3)
 	s.writeSessions(7)
 	s.agent.MustCall("session.destroy", "id", backupSessionID(0))
@@ -269,6 +271,7 @@ func TestExport_ReadsClusterThroughAgent(t *testing.T) {
 }
 
 func TestRecover_FromOneOfThreeIgnoresOldServer(t *testing.T) {
+	check.Slow(t)
 	s := startBackupSite(t, 3)
 	survivor, old := s.servers[0], s.servers[2]
 	s.writeSessions(1)

@@ -18,6 +18,7 @@ import (
 type bulkWriter func(ctx context.Context, r *harness.Redis) (keys []string, value string)
 
 func TestBulkWrites_LargeValuesCauseNoElection(t *testing.T) {
+	check.Slow(t)
 	const valueBytes, interval = 8 << 20, 3 * time.Second
 	checkBulkWrites(t, 1, func(ctx context.Context, r *harness.Redis) (keys []string, value string) {
 		value = incompressible(valueBytes)
@@ -68,15 +69,9 @@ func setAll(t *testing.T, r *harness.Redis, count int, value string) (acknowledg
 // checkBulkWrites runs writers through two agents beside a site, on links of 100 Mbit/s.
 func checkBulkWrites(t *testing.T, writers int, write bulkWriter) {
 	const electionsMetric = "coatcheck_cluster_elections_total"
-	duration := 18 * time.Second
-	maxLatency := 1500 * ms // as if a server had been killed
-	probation := defaultProbation
-	if testing.Short() { // other suites compete for the CPU, and a starved server rightly hands over its groups
-		probation = shortProbation
-		maxLatency = 3 * time.Second
-		duration = 3 * time.Second
-	}
-	cl := startCluster(t, config{netns: true, php: true, agents: 2, probation: probation, settings: "[memory]\nlimit = '1GiB'\n"})
+	const duration = 18 * time.Second
+	const maxLatency = 1500 * ms // as if a server had been killed
+	cl := startCluster(t, config{netns: true, php: true, agents: 2, probation: defaultProbation, settings: "[memory]\nlimit = '1GiB'\n"})
 	for _, n := range cl.nodes {
 		n.limitBandwidth(100_000_000 / 8)
 	}

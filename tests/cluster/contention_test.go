@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/coatcheck/coatcheck/tests/internal/harness"
+	"github.com/coatcheck/coatcheck/tools/dev/check"
 )
 
 type contentionReport struct {
@@ -31,6 +32,7 @@ func fetchContention(t *testing.T, d *harness.Daemon) contentionReport {
 }
 
 func TestContention_CombinesHolderAndWaiterOfDifferentAgents(t *testing.T) {
+	check.Slow(t)
 	t.Parallel()
 	c := harness.StartCluster(t, "")
 	holderNode := c.StartAgent("cluster.name = 'web1'\n")

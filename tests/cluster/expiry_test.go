@@ -14,6 +14,7 @@ import (
 // resumes, it still believes that it leads its groups, and its locks look expired. The renewal
 // records carry no value, so they cannot restore a lock that the node has dropped on its own.
 func TestPausedNode_KeepsRenewedLocks(t *testing.T) {
+	check.Slow(t)
 	t.Parallel()
 	const (
 		lockCount = 10 * numGroups

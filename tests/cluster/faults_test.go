@@ -56,6 +56,7 @@ func (cl *cluster) runFault(n *node, fault string, inject func(w *workload)) (st
 // Nodes are killed and restarted, with or without their data. Others are paused, as a virtual
 // machine can be, and must not acknowledge requests from stale state when they resume.
 func TestNodeFailure_KillAndPause(t *testing.T) {
+	check.Slow(t)
 	t.Parallel()
 	random := newRand()
 	cl := startCluster(t, config{netns: true, php: true})
@@ -91,6 +92,7 @@ func TestNodeFailure_KillAndPause(t *testing.T) {
 }
 
 func TestNodeFailure_AllNodes(t *testing.T) {
+	check.Slow(t)
 	t.Parallel()
 	cl := startCluster(t, config{netns: true, php: true})
 	w := cl.startWorkload(withMaxStall(recoveryTimeout, "all nodes", cl.newSessions(16, cl.nodes...))...)
@@ -325,6 +327,7 @@ func (n *node) delayFsync(delay time.Duration) *harness.Process {
 // Links fail between nodes that remain reachable through others. Every node must still serve every
 // key by relaying requests. Then a node is killed.
 func TestPartition_Partial(t *testing.T) {
+	check.Slow(t)
 	t.Parallel()
 	for size, links := range map[int][][2]int{
 		3: {{0, 1}},
@@ -354,6 +357,7 @@ func TestPartition_Partial(t *testing.T) {
 }
 
 func TestPartition_Minority(t *testing.T) {
+	check.Slow(t)
 	t.Parallel()
 	type testCase struct {
 		size, minoritySize int

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/coatcheck/coatcheck/tests/internal/harness"
+	"github.com/coatcheck/coatcheck/tools/dev/check"
 )
 
 // Each lock kind is checked for multiple winners, stale releases and grants without a quorum.
@@ -149,6 +150,7 @@ func TestSession_NeedsNoStickyRouting(t *testing.T) {
 // A node with the wrong secret cannot join, read or write, and does not disturb the cluster. See
 // also the tests of sidecar/internal/cluster/transport.
 func TestJoin_RejectsWrongSecret(t *testing.T) {
+	check.Slow(t)
 	t.Parallel()
 	cl := startCluster(t, config{spares: 1})
 	members, intruder := cl.nodes[:3], cl.nodes[3]

@@ -77,6 +77,7 @@ func (n *node) awaitServer(server *node, field string, want any) {
 
 // Servers are added, replaced and removed through an agent until none of the original ones is left.
 func TestMembership_ChangesFailNoRequest(t *testing.T) {
+	check.Slow(t)
 	t.Parallel()
 	cl := startCluster(t, config{agents: 2, netns: true, php: true})
 	cl.seedSessions(shortOrLong(1000, 100_000))

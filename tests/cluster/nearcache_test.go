@@ -6,6 +6,7 @@ import (
 
 	"github.com/coatcheck/coatcheck/tests/internal/cachecheck"
 	"github.com/coatcheck/coatcheck/tests/internal/harness"
+	"github.com/coatcheck/coatcheck/tools/dev/check"
 )
 
 // cacheFault is a failure of one node. Between inject and repair, every key is written through
@@ -27,24 +28,21 @@ var (
 	}, (*node).heal}
 )
 
-// PHP reads and writes on servers and agents. The short form has a pool on one of each.
+// PHP reads and writes on servers and agents.
 func TestNearCache_IsLinearizable(t *testing.T) {
+	check.Slow(t)
 	t.Parallel()
-	isComplete := !testing.Short()
 	cl := startCluster(t, config{netns: true, agents: 2})
 	server, agent := cl.servers[0], cl.agents[0]
 	type step struct {
 		node  *node
 		fault cacheFault
 	}
-	hosts := []*node{server, agent}
-	steps := []step{{agent, pauseFault}, {server, stopFault}, {agent, cutFault}}
-	if isComplete {
-		hosts, steps = append(hosts, cl.servers[1], cl.agents[1]), nil
-		for range shortOrLong(1, 4) {
-			for _, fault := range []cacheFault{killFault, stopFault, pauseFault, cutFault, isolationFault} {
-				steps = append(steps, step{agent, fault}, step{server, fault})
-			}
+	hosts := []*node{server, agent, cl.servers[1], cl.agents[1]}
+	var steps []step
+	for range shortOrLong(1, 4) {
+		for _, fault := range []cacheFault{killFault, stopFault, pauseFault, cutFault, isolationFault} {
+			steps = append(steps, step{agent, fault}, step{server, fault})
 		}
 	}
 	var pools []*harness.Pool

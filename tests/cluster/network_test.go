@@ -33,6 +33,7 @@ func (n *node) startDelayProxy(listen string, delay time.Duration) {
 
 // One percent of the packets between nodes are dropped.
 func TestNetwork_PacketLoss(t *testing.T) {
+	check.Slow(t)
 	t.Parallel()
 	cl := startCluster(t, config{netns: true, php: true})
 	for _, n := range cl.nodes {

@@ -29,6 +29,7 @@ func interruptLink(agent, server *node, requests func()) {
 
 // The retry succeeds through a relay, and the first attempt arrives after the page has finished.
 func TestLateAttempt_SessionOpenLeavesNoLock(t *testing.T) {
+	check.Slow(t)
 	t.Parallel()
 	cl := startCluster(t, config{netns: true, agents: 1, php: true})
 	agent, id := cl.agents[0], keyOfGroup(0)
@@ -44,6 +45,7 @@ func TestLateAttempt_SessionOpenLeavesNoLock(t *testing.T) {
 
 // The lock objects of Symfony and Laravel keep their token from one acquisition to the next.
 func TestLateAttempt_ReleaseDoesNotFreeReacquiredLock(t *testing.T) {
+	check.Slow(t)
 	t.Parallel()
 	cl := startCluster(t, config{netns: true, agents: 1})
 	agent, lock := cl.agents[0], keyOfGroup(0)

@@ -177,6 +177,7 @@ func TestPowerFailure_QuorumResumesByItself(t *testing.T) {
 
 // A power failure spares only what was synced, whatever journal.fsync says.
 func TestDurability_ServersSyncBeforeTheyAcknowledge(t *testing.T) {
+	check.Slow(t)
 	t.Parallel()
 	const writes = 50
 	cl := startCluster(t, config{})

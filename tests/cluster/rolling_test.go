@@ -16,6 +16,7 @@ import (
 
 	"github.com/coatcheck/coatcheck/sidecar/client"
 	"github.com/coatcheck/coatcheck/tests/internal/harness"
+	"github.com/coatcheck/coatcheck/tools/dev/check"
 )
 
 // seedSessions stores sessions of 1 KiB each.
@@ -132,6 +133,7 @@ func (n *node) checkProbe(path string, want int) {
 // An empty node receives all sessions and its share of leadership while clients write through the
 // other nodes.
 func TestJoin_DoesNotStallClients(t *testing.T) {
+	check.Slow(t)
 	parallelUnlessLong(t)
 	cl := startCluster(t, config{})
 	numSessions, n := shortOrLong(10_000, 1_000_000), cl.nodes[2]
@@ -169,6 +171,7 @@ func (n *node) checkSessionCount(numSessions int) {
 // A node with a corrupt byte in its journal starts, logs the corruption and recovers from its
 // peers.
 func TestCorruptJournal_RecoversFromPeers(t *testing.T) {
+	check.Slow(t)
 	t.Parallel()
 	const numSessions = 1000
 	cl := startCluster(t, config{})

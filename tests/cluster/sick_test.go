@@ -83,6 +83,9 @@ func TestProbation_SickServerStallsTheSiteOnce(t *testing.T) {
 	check.Slow(t)
 	for name, fault := range serverFaults {
 		t.Run(name, func(t *testing.T) {
+			if name != "mildly congested" { // each fault takes a minute, and this one is the hardest to detect
+				check.Exhaustive(t)
+			}
 			cl := startCluster(t, config{agents: 2, netns: true, php: true, probation: defaultProbation})
 			sick, healthy := cl.servers[0], cl.servers[1:]
 			w := cl.startSite(failoverTimeout)

@@ -43,6 +43,7 @@ func (n *node) checkReplicasEqual() {
 // A byte changes in the memory of a follower, and then in that of a leader. The majority must win
 // either way.
 func TestVerify_RepairsCorruptReplica(t *testing.T) {
+	check.Slow(t)
 	t.Parallel()
 	cl := startCluster(t, config{agents: 1})
 	agent := cl.agents[0]

@@ -1,6 +1,9 @@
 #!/usr/bin/env bash
-# Runs the named test suites, by default the regular ones. No further suite starts after a failure.
+# Runs the named test suites, by default the quick tier of the regular ones, and ends with a summary.
 # With --prepare, as in `make test`, it first installs their dependencies and builds.
+#
+# The suite `full` adds the long scenarios to all regular suites, and full/SUITE to one of them.
+# If TEST is set, only the test of that name runs, as the summary prints it.
 #
 # Suites and tests whose prerequisites are missing, such as root, are skipped and listed at the end.
 # If CI is set, they fail instead.
@@ -8,6 +11,7 @@
 #   tools/ci/test.sh [--prepare] [SUITE...]        tools/ci/test.sh list
 set -euo pipefail
 cd "$(dirname "$0")/../.."
+readonly SCRIPT=tools/ci/test.sh
 
 # The same flags as in `make build`, so that all suites share its compiled packages.
 export CGO_ENABLED=0 GOFLAGS="${GOFLAGS:-} -trimpath -buildvcs=false"
@@ -23,11 +27,11 @@ node           test             one real daemon with php-fpm and the CLI
 cluster        test             real clusters under faults
 compat         test             comparisons with files, Redis and the frameworks'"'"' own drivers
 dist           -                the documentation and the installation script
+full           test,alerts      all of the above with their long scenarios; full/SUITE selects one (needs root; 22 minutes)
 race           test             the Go packages, with the race detector
 memory         test,valgrind    the extension'"'"'s memory ownership tests under Valgrind
 all-memory     test,valgrind    every test of the extension under Valgrind
 browser        test,browser     the status page and the demo in Chromium
-slow           test,alerts      the regular Go suites with their long scenarios, such as upgrades (needs root; 25 minutes)
 agents         test             the framework, differential and package tests through cluster agents
 apps           apps             MediaWiki, DokuWiki, phpMyAdmin and others under nginx (needs root)
 matrix         -                PHP 8.1 to 8.6, with old and new frameworks; ONLY selects a part (needs root)
@@ -38,21 +42,26 @@ release        test,release     the release artifacts, and the framework guides 
 kubernetes     kubernetes       the Helm chart (needs root)
 docker         -                the images and both Compose files (needs root)
 fuzz           test             all fuzz targets, with generated inputs
-chaos          test             power failures, 200 crashes, 5,000 PHP faults and 5 million bots (needs root)
+chaos          test             power failures, 200 crashes, 5,000 PHP faults, full-size floods and 5 million bots (needs root)
 chaos-cluster  test,alerts      faults in simulated and real clusters; CLUSTER_SEED replays one (needs root; 1 hour)
 '
 
-# The regular suites. Phases run one after another, and within a phase two suites run at a time,
-# the slowest first. All other suites run alone.
-readonly PHASES=('cluster units' 'node packages' 'compat simulation extension dist')
-read -ra REGULAR_SUITES <<<"${PHASES[*]}"
+# The regular suites, the slowest first.
+readonly REGULAR_SUITES=(packages compat units node simulation cluster extension dist)
 
-is_regular() { [[ " ${REGULAR_SUITES[*]} " == *" $1 "* ]]; }
+is_regular() { [[ " ${REGULAR_SUITES[*]} " == *" ${1#full/} "* ]]; }
+
+# can_share_cpu SUITE succeeds if another suite may run beside it. The long scenarios of `node`
+# saturate the CPU with floods, and those of `cluster` count the elections that a starved server causes.
+can_share_cpu() { is_regular "$1" && [[ $1 != full/node && $1 != full/cluster ]]; }
 
 # describe_suite SUITE prints its subject, or nothing if there is no such suite.
-describe_suite() { sed -n "s/^$1  *[^ ]*  *//p" <<<"$SUITE_TABLE"; }
+describe_suite() {
+    [[ $1 != full/* ]] || is_regular "$1" || return 0
+    awk -v suite="${1#full/}" '$1 == suite { sub(/^[^ ]+ +[^ ]+ +/, ""); print }' <<<"$SUITE_TABLE"
+}
 
-list_dependencies() { awk -v suite="$1" '$1 == suite && $2 != "-" { gsub(",", "\n", $2); print $2 }' <<<"$SUITE_TABLE"; }
+list_dependencies() { awk -v suite="${1%/*}" '$1 == suite && $2 != "-" { gsub(",", "\n", $2); print $2 }' <<<"$SUITE_TABLE"; }
 
 list_suites() {
     local suite subject
@@ -91,29 +100,33 @@ require() {
 }
 
 # `make lint` runs go vet.
-go_test() { go test -vet=off -timeout 30m "$@"; }
+go_test() { go test -vet=off -timeout 30m "$@" ${TEST:+-v -run "^$TEST\$"}; }
 
-# The regular suites skip the tests that call check.Slow, and generate fewer random inputs.
+# The quick tier skips the tests that call check.Slow, and generates fewer random inputs.
 short=true
-go_test_regular() { go_test -short="$short" "$@"; }
+go_test_regular() { COATCHECK_TEST_DAEMON=$PWD/bin/coatcheck go_test -short="$short" "$@"; }
 
 # These two packages are single-threaded, so the race detector has nothing to find in them.
 run_simulation() { GOGC=400 go_test_regular ./sidecar/internal/store ./sidecar/internal/cluster/replica; }
 
-# Setting GOGC disables the daemon's heap ballast, which takes 0.3 s to allocate under the race
-# detector.
 run_units() {
     local -a packages
-    mapfile -t packages < <(go list ./sidecar/... ./tools/... ./tests/{bench,internal}/... | grep -Ev '/(store|replica)$')
-    GOGC=100 go_test_regular -p 4 "$@" "${packages[@]}"
+    mapfile -t packages < <(go list -f '{{if or .TestGoFiles .XTestGoFiles}}{{.ImportPath}}{{end}}' \
+        ./sidecar/... ./tools/... ./tests/{bench,internal}/... | grep -Ev '/(store|replica)$')
+    go_test_regular -p 4 "$@" "${packages[@]}"
 }
-run_race() { CGO_ENABLED=1 run_units -race; }
+run_race() { short=false CGO_ENABLED=1 run_units -race; }
 run_extension() {
+    local output
     phpext-shim/test-region.sh
-    JOBS=$(nproc) phpext-shim/test.sh
+    output=$(phpext-shim/test.sh ${TEST:+"$TEST"} 2>&1)
+    printf '%s\n' "$output"
+    sed -n 's/.*SKIP.* reason: //p' <<<"$output" >>"$COATCHECK_TEST_SKIPS"
+    [[ -z ${CI:-} || $output != *SKIP*' reason: '* ]]
 }
 run_valgrind() {
     require valgrind
+    [[ -z ${TEST:-} ]] || set -- "$TEST"
     JOBS=$(nproc) phpext-shim/test.sh --valgrind "$@"
 }
 run_memory() { run_valgrind "${VALGRIND_TESTS[@]/%/.phpt}"; }
@@ -121,23 +134,17 @@ run_all-memory() { run_valgrind; }
 run_node() {
     local -a packages
     mapfile -t packages < <(go list ./tests/node/... | grep -v '/browser$')
-    go_test_regular -count=1 -p 3 "${packages[@]}"
+    go_test_regular -count=1 -p 2 "${packages[@]}"
 }
 run_browser() { go_test -count=1 ./tests/node/browser; }
 run_cluster() { go_test_regular -count=1 ./tests/cluster; }
 run_compat() { go_test_regular -count=1 -p 2 ./tests/compat/...; }
-run_slow() {
-    short=false
-    run_simulation
-    run_units
-    run_node
-    run_compat
-    run_cluster
-}
 run_dist() { go_test -count=1 ./tests/dist/...; }
 run_packages() {
     require phpunit /usr/share/php/Illuminate /usr/share/php/Symfony/Bundle/{Framework,Security}Bundle
-    tests/compat/packages/run.sh
+    local -a options=()
+    ! $short || options=(--quick)
+    tests/compat/packages/run.sh "${options[@]}"
 }
 run_agents() {
     export COATCHECK_TEST_AGENT=1
@@ -163,17 +170,138 @@ run_fuzz() { tools/ci/fuzz.sh; }
 run_chaos() {
     COATCHECK_TEST_LONG=1 go_test -timeout 1h -run TestDurability ./sidecar/internal/journal
     COATCHECK_TEST_LONG=1 go_test -count=1 -run TestNearCache ./tests/node/php
+    COATCHECK_TEST_LONG=1 go_test -timeout 1h -count=1 -p 1 -run 'TestFlood|SizingRule' ./tests/node/{flood,overload}
     CRASH_ROUNDS=200 go_test -count=1 -v -run Kill_PreservesAcknowledgedWrites ./tests/node/crash
     CHAOS_ROUNDS=5000 go_test -count=1 -v -run Chaos_KilledAndPausedWorkers ./tests/node/php
     BOT_FLOOD=1 go_test -count=1 -v -run Bots ./tests/node/overload
 }
 run_chaos-cluster() {
     local replica=./sidecar/internal/cluster/replica
+    COATCHECK_TEST_LONG=1 GOGC=400 go_test -run DetectsInjectedBugs "$replica"
     GOGC=400 go_test -timeout 1h -run WipedServer "$replica" -seeds 300 -pace 10
     # A simulation owns its process's random source, so the 2,000 seeds are divided among processes.
     seq 1000 100 2900 | GOGC=400 xargs -P "$(nproc)" -I FIRST \
         go test -timeout 1h -run PreservesAcknowledgedWrites "$replica" -seed FIRST -seeds 100 -pace 10
-    CLUSTER_LONG=1 go_test -timeout 1h -count=1 -v ./tests/cluster
+    CLUSTER_LONG=1 COATCHECK_TEST_LONG=1 go_test -timeout 1h -count=1 -v ./tests/cluster
+}
+
+# run_suite SUITE runs every step of the suite, and fails if any of them did.
+run_suite() {
+    local suite_status=0
+    [[ $1 != full/* ]] || short=false
+    set +e -E
+    trap 'suite_status=1' ERR
+    "run_${1#full/}"
+    exit "$suite_status"
+}
+
+# list_failed_tests LOG prints the names of the Go, PHPUnit and .phpt tests that failed or timed out.
+list_failed_tests() {
+    sed -nE -e 's/.*--- FAIL: ([^ /]+).*/\1/p' \
+        -e '/^\trunning tests:/,/^$/ s/^\t\t([^ /]+).*/\1/p' \
+        -e 's/.*(FAIL|BORK|LEAK).* \[(.*\/)?([^/]+\.phpt)\].*/\3/p' "$1" | sort -u
+}
+
+# has_passed_test LOG succeeds if a Go, PHPUnit or .phpt test has run and passed.
+has_passed_test() { grep -qE '^--- PASS: |: [1-9][0-9]* tests ran$|^Tests passed +: +[1-9]' "$1"; }
+
+# print_line FORMAT ARGUMENT... prints over the progress line, if there is one.
+print_line() {
+    [[ ! -t 1 ]] || printf '\r\e[K'
+    # shellcheck disable=SC2059 # the caller's format
+    printf "$1\n" "${@:2}"
+}
+
+log_of() { printf '%s' "$work/${1/\//-}.log"; }
+
+print_log() { print_line '\n--- %s\n%s' "$1" "$(<"$(log_of "$1")")"; }
+
+# report_suite SUITE runs the suite, and records its result in $work. Unless it is the only suite, its
+# output is printed at the end, so that it does not mix with another's.
+report_suite() {
+    local suite=$1 log status=0 result
+    log=$(log_of "$suite")
+    print_line '=== %s: %s' "$suite" "$(describe_suite "$suite")"
+    echo "$suite" >>"$work/started"
+    if (($(wc -l <"$work/selected") == 1)); then
+        "$SCRIPT" --run "$suite" 2>&1 </dev/null | tee "$log" || status=$?
+    else
+        "$SCRIPT" --run "$suite" >"$log" 2>&1 </dev/null || status=$?
+        print_log "$suite"
+    fi
+    case $status in
+        0) result=passed ;;
+        "$SKIPPED") result=skipped ;;
+        *) result=FAILED ;;
+    esac
+    if [[ $result == passed && -n ${TEST:-} ]] && ! has_passed_test "$log"; then
+        print_line 'No test named %s ran. Check its name, and select full/SUITE for a long scenario.' "$TEST"
+        result=FAILED
+    fi
+    print_line '=== %s: %s after %d s' "$suite" "$result" "$SECONDS"
+    printf '%-16s %-8s %4d s\n' "$suite" "$result" "$SECONDS" >>"$work/results"
+}
+
+# list_unfinished FILE prints the suites in the file that have no result.
+list_unfinished() { cut -d ' ' -f 1 "$work/results" | grep -vxFf - "$1" || true; }
+
+# show_progress keeps a line up to date with the suites that are running, until it is killed.
+show_progress() {
+    local line
+    SECONDS=0
+    while sleep 1; do
+        printf -v line '[%d:%02d] %d of %d suites finished; running: %s' $((SECONDS / 60)) $((SECONDS % 60)) \
+            "$(wc -l <"$work/results")" "${#selected[@]}" "$(list_unfinished "$work/started" | paste -s -d ' ' -)"
+        printf '\r\e[K\e[?7l%s\e[?7h' "$line" # without wrapping
+    done
+}
+
+# print_repeat_commands SUITE also names the whole suite, because a crash or a compiler error has no
+# test's name.
+print_repeat_commands() {
+    local test
+    if [[ -e $(log_of "$1") ]]; then
+        for test in $(list_failed_tests "$(log_of "$1")"); do
+            printf '    make test SUITE=%s TEST=%s\n' "$1" "$test"
+        done
+    fi
+    printf '    make test SUITE=%s\n' "$1"
+}
+
+list_results() { awk -v result="$1" '$2 == result { print $1 }' "$work/results"; }
+
+# print_summary fails if a suite has failed, or did not finish.
+print_summary() {
+    local suite
+    local -a failed
+    for suite in $(list_unfinished "$work/selected"); do
+        [[ ! -e $(log_of "$suite") ]] || ((${#selected[@]} == 1)) || print_log "$suite"
+        printf '%-16s FAILED   did not finish\n' "$suite" >>"$work/results"
+    done
+    print_line '\n%s' "$(<"$work/results")"
+    printf '%-25s %4d s\n' total "$SECONDS"
+    if [[ -s $COATCHECK_TEST_SKIPS ]]; then
+        printf '\nSkipped for lack of a prerequisite:\n'
+        sort "$COATCHECK_TEST_SKIPS" | uniq -c
+    fi
+    mapfile -t failed < <(list_results FAILED)
+    if ((${#failed[@]} > 0)); then
+        printf '\nRepeat the failed tests, or their whole suites, with:\n'
+        for suite in "${failed[@]}"; do print_repeat_commands "$suite"; done
+    fi
+    printf '\nsuites: %d passed, %d failed, %d skipped\n' \
+        "$(list_results passed | wc -l)" "${#failed[@]}" "$(list_results skipped | wc -l)"
+    ((${#failed[@]} == 0))
+}
+
+# finish runs on exit, so that an interrupted run has a summary too.
+finish() {
+    local status=0
+    jobs -p | xargs -r kill 2>/dev/null || true # the progress line, unless a signal has ended it
+    wait
+    print_summary || status=1
+    rm -rf "$work"
+    exit "$status"
 }
 
 prepares=false
@@ -187,81 +315,49 @@ case ${1:-} in
         list_suites
         exit
         ;;
-    --run) # Internal: runs one suite in a new shell, so that `set -e` applies to it.
-        "run_$2"
+    --run) run_suite "$2" ;; # internal
+    --report)                # internal
+        work=$2
+        report_suite "$3"
         exit
-        ;;
-    --report) # Internal: like --run, and appends the result to $RESULTS.
-        ! grep -qs ' FAILED ' "$RESULTS" || exit 0
-        printf '=== %s: %s\n' "$2" "$(describe_suite "$2")"
-        log=$(mktemp) status=0
-        "$0" --run "$2" >"$log" 2>&1 </dev/null || status=$?
-        case $status in
-            0) result=passed ;;
-            "$SKIPPED") result=skipped ;;
-            *) result=FAILED ;;
-        esac
-        printf '\n--- %s\n%s\n=== %s: %s after %d s\n' "$2" "$(<"$log")" "$2" "$result" "$SECONDS"
-        printf '%-14s %-8s %4d s\n' "$2" "$result" "$SECONDS" >>"$RESULTS"
-        rm "$log"
-        [[ $result == FAILED ]] || exit 0
-        printf 'Run it alone with: make test SUITE=%s\n' "$2"
-        exit 1
         ;;
 esac
 
-selected=("$@")
-((${#selected[@]} > 0)) || selected=("${REGULAR_SUITES[@]}")
-for suite in "${selected[@]}"; do
-    [[ -n $(describe_suite "$suite") ]] || {
+(($# > 0)) || set -- "${REGULAR_SUITES[@]}"
+selected=()
+for suite in "$@"; do
+    if [[ -z $(describe_suite "$suite") ]]; then
         printf 'test.sh: unknown suite: %s (see make test SUITE=list)\n' "$suite" >&2
         exit 2
-    }
+    elif [[ $suite == full ]]; then
+        selected+=("${REGULAR_SUITES[@]/#/full/}")
+    else
+        selected+=("$suite")
+    fi
 done
+mapfile -t selected < <(printf '%s\n' "${selected[@]}" | awk '!seen[$0]++')
 
 if $prepares; then
     mapfile -t groups < <(for suite in "${selected[@]}"; do list_dependencies "$suite"; done | sort -u)
     tools/dev/install.sh build run "${groups[@]}"
+    installed_at=$SECONDS
     make build ext
+    printf 'test.sh: the installation took %d s, and the build %d s\n' "$installed_at" $((SECONDS - installed_at))
+    SECONDS=0
 fi
 
 work=$(mktemp -d)
-trap 'rm -r "$work"' EXIT
-export RESULTS=$work/results COATCHECK_TEST_SKIPS=$work/skips
-
-# report_skips prints each missing prerequisite, with the number of tests or suites that needed it.
-report_skips() {
-    [[ -s $COATCHECK_TEST_SKIPS ]] || return 0
-    printf '\nSkipped for lack of a prerequisite:\n'
-    sort "$COATCHECK_TEST_SKIPS" | uniq -c
-}
-
-if ((${#selected[@]} == 1)); then # stream the output instead of buffering it
-    "$0" --run "${selected[0]}" || (($? == SKIPPED)) || status=1
-    report_skips
-    exit "${status:-0}"
+printf '%s\n' "${selected[@]}" >"$work/selected"
+touch "$work"/{started,results}
+export COATCHECK_TEST_SKIPS=$work/skips
+trap finish EXIT
+if [[ -t 1 ]] && ((${#selected[@]} > 1)); then
+    show_progress &
 fi
 
-# run_phase SUITES runs the selected ones two at a time, because tests spend much time waiting.
-run_phase() {
-    local suite
-    for suite in "${selected[@]}"; do
-        [[ " $1 " != *" $suite "* ]] || printf '%s\n' "$suite"
-    done | xargs -r -n 1 -P 2 "$0" --report
-}
+# run_suites COUNT runs the suites on its input, so many at a time. xargs would stop if one is killed.
+run_suites() { xargs -r -n 1 -P "$1" sh -c '"$@" || true' sh "$SCRIPT" --report "$work"; }
 
-phases=("${PHASES[@]}")
-for suite in "${selected[@]}"; do
-    is_regular "$suite" || phases+=("$suite")
-done
-for phase in "${phases[@]}"; do
-    run_phase "$phase" || {
-        status=1
-        break
-    }
-done
-report_skips
-printf '\n%s\n' "$(<"$RESULTS")"
-count() { grep -c " $1 " "$RESULTS" || true; }
-printf 'suites: %d passed, %d failed, %d skipped\n' "$(count passed)" "$(count FAILED)" "$(count skipped)"
-exit "${status:-0}"
+# Tests spend much time waiting, so two suites run at a time where they can.
+for suite in "${selected[@]}"; do ! can_share_cpu "$suite" || echo "$suite"; done | run_suites 2
+for suite in "${selected[@]}"; do can_share_cpu "$suite" || echo "$suite"; done | run_suites 1

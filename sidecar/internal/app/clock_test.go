@@ -145,6 +145,7 @@ func (tc *testCluster) bootstrap(n int) {
 }
 
 func TestWallClockStep_PreservesLifetimesInCluster(t *testing.T) {
+	check.Slow(t)
 	for _, servers := range []int{1, 3} {
 		t.Run(fmt.Sprint(servers, " servers"), func(t *testing.T) {
 			host := newFakeHost(t)

@@ -21,6 +21,7 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 	"github.com/coatcheck/coatcheck/sidecar/internal/config"
 	"github.com/coatcheck/coatcheck/sidecar/internal/wire"
+	"github.com/coatcheck/coatcheck/tools/dev/check"
 )
 
 // testCluster is an in-process cluster. Each server has a unique loopback address to avoid port
@@ -304,6 +305,7 @@ func TestCluster_WritesAreVisibleOnAllNodes(t *testing.T) {
 // A stopping node transfers leadership first, so clients of other nodes see no errors and retain
 // their locks.
 func TestCluster_GracefulRestartIsTransparent(t *testing.T) {
+	check.Slow(t)
 	forEachEntryRole(t, func(t *testing.T, tc *testCluster) {
 		tc.startAll()
 		holder := tc.connect(1)
@@ -326,6 +328,7 @@ func TestCluster_GracefulRestartIsTransparent(t *testing.T) {
 
 // Session labels and handles must survive a leader change.
 func TestCluster_RevokesSessionsAfterFailover(t *testing.T) {
+	check.Slow(t)
 	forEachEntryRole(t, testRevokesSessionsAfterFailover)
 }
 
@@ -364,6 +367,7 @@ func testRevokesSessionsAfterFailover(t *testing.T, tc *testCluster) {
 
 // A server that has left forwards its clients' requests to the leaders, and can rejoin.
 func TestCluster_ForwardsRequestsAfterLeave(t *testing.T) {
+	check.Slow(t)
 	forEachEntryRole(t, func(t *testing.T, tc *testCluster) {
 		tc.startAll()
 		w := tc.startWorkload(2) // on the server that will leave, or on an agent
@@ -431,6 +435,7 @@ func TestStart_FailureClosesClusterListeners(t *testing.T) {
 }
 
 func TestCluster_NotReadyWithoutQuorum(t *testing.T) {
+	check.Slow(t)
 	tc := newTestCluster(t)
 	tc.start(0)
 	awaitNotReady := func(reason string) {
@@ -595,6 +600,7 @@ func TestStop_TransfersLeadershipBeforeClosingSockets(t *testing.T) {
 }
 
 func TestCluster_RotatesSecrets(t *testing.T) {
+	check.Slow(t)
 	tc := newTestCluster(t)
 	tc.addAgent()
 	tc.startAll()

@@ -16,6 +16,7 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/internal/app"
 	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/transport"
 	"github.com/coatcheck/coatcheck/sidecar/internal/config"
+	"github.com/coatcheck/coatcheck/tools/dev/check"
 )
 
 // testNode is a running server or agent.
@@ -137,6 +138,7 @@ func TestMembers(t *testing.T) {
 }
 
 func TestCluster_InvalidMembershipChanges(t *testing.T) {
+	check.Slow(t)
 	node := startSingleNode(t)
 	node.expect(t, exitRefused, "need at least as many servers", "cluster", "remove", "web1")
 	node.expect(t, exitRefused, "web9 is not a member", "cluster", "remove", "web9")
@@ -175,6 +177,7 @@ func TestCluster_CommandsNeedAClusterNode(t *testing.T) {
 
 // An operator grows a cluster from one server to three and replaces one, all through an agent.
 func TestCluster_ChangesMembershipThroughAgent(t *testing.T) {
+	check.Slow(t)
 	tc := newTestCluster(t, 1)
 	web1 := tc.startServer(1)
 	agent := tc.startAgent()

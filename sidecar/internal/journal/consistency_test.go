@@ -48,7 +48,7 @@ func (f diskFault) affects(operation int) bool {
 }
 
 // exhaustive selects the long form of the crash consistency test.
-var exhaustive = os.Getenv("COATCHECK_TEST_LONG") != ""
+var exhaustive = check.IsExhaustive()
 
 // runCrashHistory returns the number of file operations. It simulates crashes before each of the
 // crashWindow operations that follow the start of the fault, after that step, and at the end.
@@ -226,6 +226,7 @@ func (r *crashRun) checkRecovery(moment string, required int, copyDisk func(dir 
 // policies. The long form tries all combinations, also with a fault that persists, and crashes
 // before each of the next operations.
 func TestDurability_HoldsAtEveryFileOperation(t *testing.T) {
+	check.Slow(t)
 	crashWindow := 0
 	if exhaustive {
 		crashWindow = 8

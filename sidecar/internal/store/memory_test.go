@@ -10,6 +10,7 @@ import (
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 	"github.com/coatcheck/coatcheck/sidecar/internal/command/commandtest"
+	"github.com/coatcheck/coatcheck/tools/dev/check"
 )
 
 // auditMemory verifies each shard's accounting. It returns the store's reported total and the sum
@@ -294,6 +295,7 @@ func heapBytes() int64 {
 
 // The 20% tolerance allows for the race detector. Without it, estimates are within 10%.
 func TestMemory_EstimateMatchesHeapUsage(t *testing.T) {
+	check.Slow(t)
 	keyFor := func(i int) []byte { return fmt.Append(nil, "name", i) }
 	lock := func(key []byte, i int) *command.LockAcquire {
 		return &command.LockAcquire{

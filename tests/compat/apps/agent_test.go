@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/coatcheck/coatcheck/tests/internal/harness"
+	"github.com/coatcheck/coatcheck/tools/dev/check"
 )
 
 // maxOutageDelay is how much longer than usual a request may take once the quorum is known lost.
@@ -13,6 +14,7 @@ const maxOutageDelay = 100 * time.Millisecond
 
 // Each framework runs on its own agent of one cluster, and is measured before and during an outage.
 func TestAgent_FrameworksFailFastWithoutQuorum(t *testing.T) {
+	check.Slow(t)
 	t.Parallel()
 	harness.RequirePHP(t)
 	cluster := harness.StartCluster(t, "")

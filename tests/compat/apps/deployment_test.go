@@ -65,8 +65,13 @@ func (c deploymentConfig) String() string {
 	return name
 }
 
-// listDeployments returns every combination of application, handler, topology and server. With
-// -short, only the extension is also deployed through agents.
+// isQuick reports whether the quick tier includes the deployment: each of coatcheck's handlers once.
+// The controls only confirm the expected outcomes.
+func (c deploymentConfig) isQuick() bool {
+	return !c.handler.isControl() && !c.agents && c.server == phpFPM && c.app != strictPHP
+}
+
+// listDeployments returns every combination of application, handler, topology and server.
 func listDeployments() (configs []deploymentConfig) {
 	for _, app := range []application{laravel, symfony, plainPHP, strictPHP} {
 		handlers := []handler{fileHandler, redisHandler, packageHandler}
@@ -77,9 +82,6 @@ func listDeployments() (configs []deploymentConfig) {
 			for _, agents := range []bool{false, true} {
 				for _, srv := range []*server{phpFPM, longRunningWorkers} {
 					if agents && h.isControl() || srv == longRunningWorkers && app.isPlainPHP() {
-						continue
-					}
-					if agents && testing.Short() && h != extensionHandler {
 						continue
 					}
 					configs = append(configs, deploymentConfig{app: app, handler: h, agents: agents, server: srv})

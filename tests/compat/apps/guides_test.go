@@ -9,11 +9,13 @@ import (
 	"testing"
 
 	"github.com/coatcheck/coatcheck/tests/internal/harness"
+	"github.com/coatcheck/coatcheck/tools/dev/check"
 )
 
 const removalHeading = "## Removing Redis"
 
 func TestLaravelGuide_RemovingRedisLosesNoJob(t *testing.T) {
+	check.Slow(t)
 	t.Parallel()
 	app, stopRedis := installQueueApp(t, "laravel")
 	commands := readCodeBlocks(t, "laravel.md", removalHeading, "sh", 3)

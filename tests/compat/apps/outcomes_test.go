@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/coatcheck/coatcheck/tests/internal/harness"
+	"github.com/coatcheck/coatcheck/tools/dev/check"
 )
 
 // scenario is a sequence of requests and its outcome at the browser: who is logged in after the
@@ -207,11 +208,17 @@ const (
 func TestOutcomes_MatchControls(t *testing.T) {
 	t.Parallel()
 	harness.RequirePHP(t)
-	cluster := harness.StartCluster(t, "")
+	var cluster *harness.Cluster
+	if !testing.Short() {
+		cluster = harness.StartCluster(t, "")
+	}
 	redisSocket := harness.StartRedis(t)
 	harness.Must(t, os.Chmod(redisSocket, 0o777))
 	for _, cfg := range listDeployments() {
 		t.Run(cfg.String(), func(t *testing.T) {
+			if !cfg.isQuick() {
+				check.Slow(t)
+			}
 			t.Parallel()
 			site := startDeployment(t, cfg, cluster, redisSocket)
 			for _, s := range scenarios {

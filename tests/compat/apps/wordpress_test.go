@@ -64,6 +64,9 @@ func TestWordPress(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
+			if name != "extension" {
+				check.Slow(t)
+			}
 			t.Parallel()
 			test(t)
 		})

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/coatcheck/coatcheck/tests/internal/harness"
+	"github.com/coatcheck/coatcheck/tools/dev/check"
 )
 
 // difference is a row of the table in docs/reference/compatibility.md.
@@ -111,6 +112,7 @@ func TestDifferences_MatchDocumentation(t *testing.T) {
 }
 
 func TestDifferences(t *testing.T) {
+	check.Slow(t)
 	t.Parallel()
 	reference, candidates := startDeployments(t)
 	sites := append([]*deployment{reference}, candidates...)

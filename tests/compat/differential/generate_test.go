@@ -208,7 +208,7 @@ func TestGeneratedScripts(t *testing.T) {
 	first := uintFromEnv(t, "COATCHECK_TEST_SEED", 0)
 	count := uint64(defaultSeedCount)
 	if testing.Short() {
-		count /= 5
+		count /= 15
 	}
 	count = uintFromEnv(t, "COATCHECK_TEST_SEEDS", count)
 	executed := make(map[string]int)

@@ -3,7 +3,10 @@
 # parallel because they mostly wait for TTLs to expire. Each starts its own daemon; see
 # composer/client/tests/Support/TestEnvironment.php.
 #
-#   tests/compat/packages/run.sh [PACKAGE...] [-- PHPUNIT-OPTION...]
+#   tests/compat/packages/run.sh [--quick] [PACKAGE...] [-- PHPUNIT-OPTION...]
+#
+# With --quick, each package runs in one mode only. If TEST is set, as in Class::testName, only that
+# test runs.
 #
 # If COATCHECK_TEST_AGENT is set, the daemon that a suite shares is an agent of a cluster.
 #
@@ -14,8 +17,8 @@ set -euo pipefail
 cd "$(dirname "$0")/../../.."
 
 readonly PACKAGES=(client session-handler laravel symfony wordpress)
-readonly MODES=(stream extension)
-readonly MAX_PARALLEL=4
+readonly -A QUICK_MODES=([client]=extension [session-handler]=stream [laravel]=stream [symfony]=extension [wordpress]=stream)
+readonly MAX_PARALLEL=5
 
 root=$PWD
 daemon=${COATCHECK_DAEMON:-$root/bin/coatcheck}
@@ -44,6 +47,13 @@ cp "$extension" "$work/coatcheck.so"
 # count TAG LOG prints the number of TAG elements in a JUnit log, or 0 if the log is missing.
 count() { cat "$2" 2>/dev/null | grep -c "<$1[ />]" || true; }
 
+# print_failures LOG prints the failed tests of a JUnit log in the format of go test.
+print_failures() {
+    [[ -s $1 ]] || return 0
+    grep -B 1 -E '^ *<(failure|error|warning)[ />]' "$1" |
+        sed -nE 's/^ *<testcase name="([A-Za-z0-9_]+)[^"]*".* class="([^"]*\\)?([^"\\]+)".*/--- FAIL: \3::\1/p' || true
+}
+
 # has_deprecations LOG succeeds if PHP or PHPUnit attributes a deprecation to the checkout. PHPUnit's
 # own --fail-on-deprecation would also fail on those within the frameworks.
 has_deprecations() {
@@ -59,6 +69,7 @@ run_suite() {
     shift 2
     local -a php=(php -d zend.assertions=1 -d error_reporting=-1 -d display_errors=1)
     local -a options=("${report_options[@]}")
+    [[ -z ${TEST:-} ]] || options+=(--filter "/\\b$TEST\\b/")
     if [[ $mode == extension ]]; then
         php+=(-d "extension=$work/coatcheck.so")
         options+=(--exclude-group none) # overrides the exclusion in phpunit.xml.dist
@@ -69,7 +80,8 @@ run_suite() {
     local skipped ran result=passed
     skipped=$(count skipped "$directory/junit.xml")
     ran=$(($(count testcase "$directory/junit.xml") - skipped))
-    if ((ran == 0)); then
+    print_failures "$directory/junit.xml"
+    if ((ran == 0)) && [[ -z ${TEST:-} ]]; then
         printf 'tests/compat/packages: the %s suite ran no tests\n' "$package"
         status=1
     fi
@@ -82,6 +94,11 @@ run_suite() {
     return "$status"
 }
 
+is_quick=false
+if [[ ${1:-} == --quick ]]; then
+    is_quick=true
+    shift
+fi
 selected=()
 while (($# > 0)) && [[ $1 != -- ]]; do
     [[ -d composer/$1 ]] || die "unknown package $1 (available: ${PACKAGES[*]})"
@@ -108,7 +125,9 @@ await_suite() {
     }
 }
 for package in "${selected[@]}"; do
-    for mode in "${MODES[@]}"; do
+    modes=(stream extension)
+    ! $is_quick || modes=("${QUICK_MODES[$package]}")
+    for mode in "${modes[@]}"; do
         ((${#suites[@]} < MAX_PARALLEL)) || await_suite
         mkdir "$work/$package-$mode"
         (run_suite "$package" "$mode" "$@") >"$work/$package-$mode/log" 2>&1 &

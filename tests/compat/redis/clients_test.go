@@ -101,6 +101,7 @@ func TestRedisCLI(t *testing.T) {
 }
 
 func TestRedisBenchmark(t *testing.T) {
+	check.Slow(t)
 	check.RequireProgram(t, "redis-benchmark")
 	e := startEndpoint(t)
 	for _, pipeline := range []string{"1", "16"} {

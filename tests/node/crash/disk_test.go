@@ -229,6 +229,7 @@ func TestDiskFull_StartsAlthoughReplayEvicts(t *testing.T) {
 // A flood fills the disk, and another process takes what is left. Once the flood has expired, the
 // daemon frees the space by itself, even if it has to start on the full disk.
 func TestDiskFull_RecoversAfterExpiry(t *testing.T) {
+	check.Slow(t)
 	t.Parallel()
 	for _, restart := range []bool{false, true} {
 		t.Run(fmt.Sprint("restart=", restart), func(t *testing.T) {

@@ -14,6 +14,7 @@ import (
 
 	"github.com/coatcheck/coatcheck/sidecar/client"
 	"github.com/coatcheck/coatcheck/tests/internal/harness"
+	"github.com/coatcheck/coatcheck/tools/dev/check"
 )
 
 // BenchmarkRestart measures the wall and CPU time to recover a million sessions of 1 KiB, or
@@ -40,6 +41,7 @@ func BenchmarkRestart(b *testing.B) {
 }
 
 func TestRecovery_ReportsStartingUntilReady(t *testing.T) {
+	check.Slow(t)
 	t.Parallel()
 	const sessions = 100_000 // makes recovery long enough to observe
 	d := newDaemon(t, "", "")

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/coatcheck/coatcheck/tests/internal/harness"
+	"github.com/coatcheck/coatcheck/tools/dev/check"
 )
 
 // checkDaemon runs the doctor without any pool.
@@ -56,6 +57,7 @@ func TestDoctor_FindsSmallDisk(t *testing.T) {
 }
 
 func TestDoctor_FollowsClusterOutage(t *testing.T) {
+	check.Slow(t)
 	t.Parallel()
 	cluster := harness.StartCluster(t, "")
 	server := cluster.Servers[0]

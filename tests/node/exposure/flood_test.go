@@ -136,23 +136,20 @@ func gossipMessage(body []byte) []byte {
 }
 
 func TestClusterPorts_WithstandFloodWithoutSecret(t *testing.T) {
+	check.Slow(t)
 	const encryptedType, stateSize = 10, 4 << 20
 	unfinishedState := append(binary.BigEndian.AppendUint32([]byte{encryptedType}, stateSize), make([]byte, stateSize-1)...)
 	for _, c := range []struct {
 		name, setting string
-		isSlow        bool
 		attack
 	}{
-		{"gossip state", "BIND", false, attack{"tcp", 60, gossipMessage(unfinishedState)}},
-		{"gossip connections", "BIND", true, attack{"tcp", floodConnections, gossipMessage(unfinishedState[:60_000])}},
-		{"gossip packets", "BIND", false, attack{"udp", 4, gossipMessage(make([]byte, 60_000))}},
-		{"unfinished TLS message", "PEER_BIND", false, attack{"tcp", floodConnections, unfinishedClientHello()}},
-		{"unfinished TLS handshake", "PEER_BIND", true, attack{"tcp", floodConnections, clientHello(t)}},
+		{"gossip state", "BIND", attack{"tcp", 60, gossipMessage(unfinishedState)}},
+		{"gossip connections", "BIND", attack{"tcp", floodConnections, gossipMessage(unfinishedState[:60_000])}},
+		{"gossip packets", "BIND", attack{"udp", 4, gossipMessage(make([]byte, 60_000))}},
+		{"unfinished TLS message", "PEER_BIND", attack{"tcp", floodConnections, unfinishedClientHello()}},
+		{"unfinished TLS handshake", "PEER_BIND", attack{"tcp", floodConnections, clientHello(t)}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			if c.isSlow {
-				check.Slow(t)
-			}
 			cluster := harness.StartCluster(t, "")
 			seed, other := cluster.Servers[0], cluster.Servers[1]
 			withstand(t, seed, clusterSetting(t, seed, c.setting), c.attack, func() {
@@ -199,6 +196,7 @@ func startListening(t *testing.T, setting, credentialSetting string) (d *harness
 const legitimateRequests = 50
 
 func TestAdminPort_WithstandsFloodWithoutToken(t *testing.T) {
+	check.Slow(t)
 	const start = "GET /healthz HTTP/1.1\r\nHost: localhost\r\n"
 	manyHeaders := []byte(start)
 	for i := range 2_000 {
@@ -242,6 +240,7 @@ func getStatus(ctx context.Context, address string) error {
 }
 
 func TestRedisPort_WithstandsFloodWithoutPassword(t *testing.T) {
+	check.Slow(t)
 	for name, payload := range map[string][]byte{
 		"long line":     bytes.Repeat([]byte("x"), 65_000),
 		"long argument": append([]byte("*2\r\n$4\r\nAUTH\r\n$16000\r\n"), make([]byte, 15_999)...),

@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/coatcheck/coatcheck/tests/internal/harness"
+	"github.com/coatcheck/coatcheck/tools/dev/check"
 )
 
 const (
@@ -31,10 +32,10 @@ type scale struct {
 }
 
 func selectScale() scale {
-	if testing.Short() {
-		return scale{limit: 2 << 20, visit: 8000}
+	if check.IsExhaustive() {
+		return scale{limit: 8 << 20, visit: 8000}
 	}
-	return scale{limit: 8 << 20, visit: 8000}
+	return scale{limit: 2 << 20, visit: 8000}
 }
 
 // bot is an anonymous client.
@@ -254,6 +255,7 @@ func runFlood(t *testing.T, s *shop, size scale, a attack) *outcome {
 }
 
 func TestFlood_LeavesTheSiteWorking(t *testing.T) {
+	check.Slow(t)
 	// The probationary segment has half of the sessions' memory.
 	const minRelativeFormSurvival = 0.4
 	size := selectScale()
@@ -262,7 +264,7 @@ func TestFlood_LeavesTheSiteWorking(t *testing.T) {
 			control := runFlood(t, startRedisShop(t, size.limit), size, a)
 			t.Log("Redis:", control)
 			control.botVisits.requireNone(t, "bots on Redis")
-			forEachTopology(t, size.limit, func(t *testing.T, s *shop) {
+			forEachTopology(t, size.limit, check.Exhaustive, func(t *testing.T, s *shop) {
 				got := runFlood(t, s, size, a)
 				t.Log("coatcheck:", got)
 				got.botVisits.requireNone(t, "bots")
@@ -295,7 +297,7 @@ func requireWorkingShop(t *testing.T, s *shop, user *visitor, order int) {
 // The session grows until the store rejects it, and then stays as large as it can be.
 func TestFlood_OneHugeSessionLeavesTheSiteWorking(t *testing.T) {
 	const limit, steps = 4 << 20, 16
-	forEachTopology(t, limit, func(t *testing.T, s *shop) {
+	forEachTopology(t, limit, check.Slow, func(t *testing.T, s *shop) {
 		user := &visitor{id: s.mustLogIn(t, "user"), user: "user"}
 		id := s.mustRequest(t, "", "form").ID
 		var growth failures
@@ -312,11 +314,11 @@ func TestFlood_OneHugeSessionLeavesTheSiteWorking(t *testing.T) {
 }
 
 func TestFlood_TombstonesLeaveTheSiteWorking(t *testing.T) {
-	limit, regenerations := 8<<20, 40_000
-	if testing.Short() {
-		limit, regenerations = 512<<10, 4000
+	limit, regenerations := 512<<10, 4000
+	if check.IsExhaustive() {
+		limit, regenerations = 8<<20, 40_000
 	}
-	forEachTopology(t, limit, func(t *testing.T, s *shop) {
+	forEachTopology(t, limit, check.Exhaustive, func(t *testing.T, s *shop) {
 		user := &visitor{id: s.mustLogIn(t, "user"), user: "user"}
 		var wg sync.WaitGroup
 		for range bots {
@@ -347,6 +349,7 @@ func TestFlood_TombstonesLeaveTheSiteWorking(t *testing.T) {
 // As on Redis with its default policy, a full cache gives no lock a second holder, and issues no
 // order number twice.
 func TestFullCache_KeepsLocksAndCountersOfRedisClients(t *testing.T) {
+	check.Slow(t)
 	const limit, valueSize = 2 << 20, 8000
 	settings := limitSettings(limit) + "resp = 'unix:DIR/resp'\n"
 	test := func(t *testing.T, d *harness.Daemon) {

@@ -15,7 +15,6 @@ import (
 	"testing"
 
 	"github.com/coatcheck/coatcheck/tests/internal/harness"
-	"github.com/coatcheck/coatcheck/tools/dev/check"
 )
 
 func TestMain(m *testing.M) { os.Exit(harness.Main(m)) }
@@ -68,7 +67,7 @@ func startClusterShop(t *testing.T, limit int) *shop {
 
 // startRedisShop gives Redis limit bytes for data, on top of what it uses when it is empty.
 func startRedisShop(t *testing.T, limit int) *shop {
-	socket := harness.StartRedis(t, "--databases", "1", "--unixsocketperm", "777", "--maxmemory-policy", "allkeys-lru")
+	socket := harness.StartRedis(t, "--unixsocketperm", "777", "--maxmemory-policy", "allkeys-lru")
 	redis := harness.DialRedis(t, socket)
 	used, err := strconv.Atoi(regexp.MustCompile(`used_memory:(\d+)`).FindStringSubmatch(redis.Do("INFO", "memory").Text)[1])
 	harness.Must(t, err)
@@ -150,11 +149,11 @@ func (s *shop) sumMetric(name string) (sum float64) {
 	return sum
 }
 
-// forEachTopology runs test on a standalone daemon, and in the slow suite also through an agent.
-func forEachTopology(t *testing.T, limit int, test func(*testing.T, *shop)) {
+// forEachTopology runs test on a standalone daemon, and through an agent unless clusterTier skips that.
+func forEachTopology(t *testing.T, limit int, clusterTier func(testing.TB), test func(*testing.T, *shop)) {
 	t.Run("standalone", func(t *testing.T) { test(t, startStandaloneShop(t, limit)) })
 	t.Run("cluster", func(t *testing.T) {
-		check.Slow(t)
+		clusterTier(t)
 		test(t, startClusterShop(t, limit))
 	})
 }

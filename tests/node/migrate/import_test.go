@@ -112,6 +112,7 @@ func startDaemon(t *testing.T) (d *harness.Daemon, url string) {
 
 // A live migration from phpredis must preserve updates, logouts and TTLs, as must the export back.
 func TestImportExport_LiveRedisMigration(t *testing.T) {
+	check.Slow(t)
 	const sessions, visitors = 20_000, 6
 	source, address := startRedis(t)
 	_, err := source.Pipelined(t.Context(), func(p redis.Pipeliner) error {

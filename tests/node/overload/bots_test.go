@@ -158,6 +158,7 @@ func awaitDiskUsage(t *testing.T, dir string, limit int64) {
 }
 
 func TestBots_FloodLeavesUsersWorking(t *testing.T) {
+	check.Slow(t)
 	d := harness.StartDaemon(t, "data = 'DIR/data'\nmemory.limit = '4MiB'\n")
 	flood := botFlood{bots: 100_000, users: 100, node: d, stores: []*harness.Daemon{d}}
 	flood.run(t)

@@ -19,6 +19,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/coatcheck/coatcheck/tests/internal/harness"
+	"github.com/coatcheck/coatcheck/tools/dev/check"
 )
 
 // floodEnv makes the test binary flood the named socket. A separate process keeps the flood from
@@ -180,6 +181,7 @@ const maxWallTime = 250 * time.Millisecond
 // One client pipelines small requests that are expensive to execute, or many cheap ones. It may
 // occupy one processor, but nothing that the other clients need.
 func TestFairness_ExpensiveRequestsDoNotStallOtherClients(t *testing.T) {
+	check.Slow(t)
 	const entries = 50_000
 	d := harness.NewDaemon(t, "resp = 'unix:DIR/resp'\n[tenants.other]\nsocket = 'DIR/other'\n")
 	d.Env = append(d.Env, "GOMAXPROCS=2")
@@ -243,6 +245,7 @@ func TestFairness_ExpensiveRequestsDoNotStallOtherClients(t *testing.T) {
 
 // This KEYS needs many seconds. The daemon has one processor, which it must share meanwhile.
 func TestFairness_OthersAreServedDuringKeys(t *testing.T) {
+	check.Slow(t)
 	d := harness.NewDaemon(t, "resp = 'unix:DIR/resp'\n")
 	d.Env = append(d.Env, "GOMAXPROCS=1")
 	d.Start()

@@ -56,6 +56,7 @@ const maxBytesPerIdleConn = 24 << 10
 
 // Each connection transfers 32 KiB in both directions before it goes idle.
 func TestIdleConnections_UseBoundedMemory(t *testing.T) {
+	check.Slow(t)
 	const n = 9_900 // the daemon's limit is 10,000
 	d := harness.StartDaemon(t, "")
 	d.Dial("s").MustCall("kv.set", "key", "k", "value", make([]byte, 32<<10))

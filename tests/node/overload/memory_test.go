@@ -146,6 +146,7 @@ func TestMemory_LargeResponsesApplyBackpressure(t *testing.T) {
 // A command with many one-byte keys needs about 100 times its size to execute, so the daemon must
 // limit how many run concurrently.
 func TestMemory_BoundedForCommandsWithManyKeys(t *testing.T) {
+	check.Slow(t)
 	const n, keys = 60, 20_000
 	many := func(command string) string {
 		return harness.Command(append([]string{command}, strings.Split(strings.Repeat("k", keys), "")...)...)

@@ -33,6 +33,7 @@ func writePipelined(t *testing.T, d *harness.Daemon, count int, newRequest func(
 
 // One session in 200 outlives the others, scattered across the heap.
 func TestMemory_IsReleasedAfterExpiry(t *testing.T) {
+	check.Slow(t)
 	d := harness.StartDaemon(t, "")
 	before := d.RSS()
 	data := make([]byte, 4<<10)
@@ -169,13 +170,13 @@ func checkSizingRule(t *testing.T, limit int, node *harness.Daemon, daemons ...*
 	requireWithinBudget("restart")
 }
 
-// forEachLimit runs test with a small memory limit, and in the slow suite with the default of a host
+// forEachLimit runs test with a small memory limit, and in the chaos suite with the default of a host
 // with 512 MiB.
 func forEachLimit(t *testing.T, test func(t *testing.T, limit int, settings string)) {
 	for _, limitMiB := range []int{16, 128} {
 		t.Run(fmt.Sprint(limitMiB, "MiB"), func(t *testing.T) {
 			if limitMiB > 16 {
-				check.Slow(t)
+				check.Exhaustive(t)
 			}
 			test(t, limitMiB<<20, fmt.Sprintf("memory.limit = '%dMiB'\n", limitMiB))
 		})
@@ -183,6 +184,7 @@ func forEachLimit(t *testing.T, test func(t *testing.T, limit int, settings stri
 }
 
 func TestMemory_FollowsTheSizingRule(t *testing.T) {
+	check.Slow(t)
 	forEachLimit(t, func(t *testing.T, limit int, settings string) {
 		d := harness.StartDaemon(t, settings+"data = 'DIR/data'\n")
 		fillCache(t, d, limit, 900)

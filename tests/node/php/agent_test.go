@@ -12,6 +12,7 @@ import (
 
 	"github.com/coatcheck/coatcheck/sidecar/client"
 	"github.com/coatcheck/coatcheck/tests/internal/harness"
+	"github.com/coatcheck/coatcheck/tools/dev/check"
 )
 
 const dataSetting = "data = 'DIR/data'\n"
@@ -33,6 +34,7 @@ func startAgentSite(t *testing.T, cluster *harness.Cluster, lease time.Duration,
 // TestAgent shares one cluster among its subtests. Each starts its own agent, and uses another to
 // contend for the locks.
 func TestAgent(t *testing.T) {
+	check.Slow(t)
 	harness.RequirePHP(t)
 	cluster := harness.StartCluster(t, "")
 	other := startSite(t, siteConfig{cluster: cluster})

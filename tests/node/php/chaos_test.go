@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/coatcheck/coatcheck/tests/internal/harness"
+	"github.com/coatcheck/coatcheck/tools/dev/check"
 )
 
 const (
@@ -38,6 +39,7 @@ var faults = []struct {
 //
 // CHAOS_ROUNDS sets the number of faults (default 150).
 func TestChaos_KilledAndPausedWorkers(t *testing.T) {
+	check.Slow(t)
 	rounds := 150
 	if value := os.Getenv("CHAOS_ROUNDS"); value != "" {
 		var err error

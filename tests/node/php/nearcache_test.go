@@ -1,19 +1,19 @@
 package php
 
 import (
-	"os"
 	"testing"
 	"time"
 
 	"github.com/coatcheck/coatcheck/tests/internal/cachecheck"
 	"github.com/coatcheck/coatcheck/tests/internal/harness"
+	"github.com/coatcheck/coatcheck/tools/dev/check"
 )
 
 // COATCHECK_TEST_LONG=1 repeats the faults.
 func TestNearCache_IsLinearizable(t *testing.T) {
 	t.Parallel()
 	rounds := 1
-	if os.Getenv("COATCHECK_TEST_LONG") != "" {
+	if check.IsExhaustive() {
 		rounds = 20
 	}
 	s := startSite(t, siteConfig{workers: cachecheck.Workers, daemon: "data = 'DIR/data'\n"})

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/coatcheck/coatcheck/tests/internal/harness"
+	"github.com/coatcheck/coatcheck/tools/dev/check"
 )
 
 // One request holds its session across each restart, while others are queued for that session and
@@ -135,6 +136,7 @@ func TestRestart_ReleasesLocksOfEndedHolders(t *testing.T) {
 }
 
 func TestRestart_OfServerKeepsLocksOfLiveHolders(t *testing.T) {
+	check.Slow(t)
 	harness.RequirePHP(t)
 	cfg := leaseConfig(2*restartLease, harness.SocketGroupSetting()) // its groups need elections too
 	cluster := harness.StartCluster(t, cfg.daemon)

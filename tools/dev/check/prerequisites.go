@@ -30,11 +30,23 @@ func SkipUnlessCI(t testing.TB, reason string) {
 	t.Skip(reason)
 }
 
-// Slow leaves a long scenario to "make test SUITE=slow". The regular suites run with -short.
+// Slow leaves a long scenario to "make test SUITE=full". The quick tier runs with -short.
 func Slow(t testing.TB) {
 	t.Helper()
 	if testing.Short() {
-		t.Skip("long scenario: run make test SUITE=slow")
+		t.Skip("long scenario: run make test SUITE=full")
+	}
+}
+
+// IsExhaustive reports whether COATCHECK_TEST_LONG asks for scenarios that take minutes.
+func IsExhaustive() bool { return os.Getenv("COATCHECK_TEST_LONG") != "" }
+
+// Exhaustive leaves a scenario that is too long even for "full" to the chaos suites, which run
+// before a release. tools/ci/test.sh must name the test in one of them.
+func Exhaustive(t testing.TB) {
+	t.Helper()
+	if !IsExhaustive() {
+		t.Skip("takes minutes: run make test SUITE='chaos chaos-cluster'")
 	}
 }
 

@@ -58,6 +58,9 @@ final class TestEnvironment
         if (getenv('CI') !== false && $unexpected !== []) {
             Assert::fail($message);
         }
+        if (getenv('COATCHECK_TEST_SKIPS') !== false) { // see tools/ci/test.sh
+            file_put_contents(getenv('COATCHECK_TEST_SKIPS'), "$message\n", FILE_APPEND);
+        }
         Assert::markTestSkipped($message);
     }
 

@@ -68,6 +68,7 @@ func TestFailover_LeaderThatHearsNothingHandsOver(t *testing.T) {
 }
 
 func TestProbation_SickServerStallsGroupsOnlyOnce(t *testing.T) {
+	check.Slow(t)
 	// Each fault lasts for 3 s in every 9.
 	for name, inject := range map[string]func(*simNode){
 		"cut off": func(node *simNode) {

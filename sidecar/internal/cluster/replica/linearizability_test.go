@@ -15,6 +15,7 @@ import (
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 	"github.com/coatcheck/coatcheck/sidecar/internal/command/commandtest"
+	"github.com/coatcheck/coatcheck/tools/dev/check"
 )
 
 // registerCall is an operation on a key that clients use as a lock.
@@ -172,6 +173,7 @@ func dropRedundantMisses(misses, others []porcupine.Operation) (kept []porcupine
 }
 
 func TestDropRedundantReads_PreservesVerdict(t *testing.T) {
+	check.Slow(t)
 	random := rand.New(rand.NewPCG(1, 1))
 	verdicts := make(map[bool]int)
 	dropped := 0

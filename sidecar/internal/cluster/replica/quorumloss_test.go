@@ -8,6 +8,8 @@ import (
 	"testing"
 
 	pb "go.etcd.io/raft/v3/raftpb"
+
+	"github.com/coatcheck/coatcheck/tools/dev/check"
 )
 
 // loseDisks kills the servers and empties their disks.
@@ -182,6 +184,7 @@ func TestElections_AreLoggedWithTheirCause(t *testing.T) {
 
 // A disk that ignores fsync, or a restored file system snapshot, leaves a valid but outdated journal.
 func TestAcceptDataLoss_ResumesAfterTwoJournalsAreRolledBack(t *testing.T) {
+	check.Slow(t)
 	for seed := range uint64(3) {
 		sim := newSimulationWithKeys(t, seed, 3)
 		sim.advance(1000)

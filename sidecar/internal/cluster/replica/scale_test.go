@@ -17,6 +17,7 @@ var scaleAll = flag.Bool("scale", false, "simulate up to 30 servers and 1,000 ag
 // TestScale produces the figures in docs/internals/scale.md. Leaders and replicas must be balanced,
 // and adding nodes must reduce the load on the busiest one.
 func TestScale(t *testing.T) {
+	check.Slow(t)
 	sizes := []int{3, 10}
 	if *scaleAll {
 		sizes = append(sizes, 30)

@@ -450,6 +450,9 @@ func TestSimulation_PreservesAcknowledgedWrites(t *testing.T) {
 	defer debug.SetGCPercent(debug.SetGCPercent(400))
 	for seed := *firstSeed; seed < *firstSeed+uint64(*seeds); seed++ {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
+			if seed > *firstSeed {
+				check.Slow(t)
+			}
 			sim := newHistory(t, seed, 3+int(seed%3), func(sim *simulation) {
 				sim.eventCounts = counts
 				sim.pace = *pace
@@ -465,6 +468,7 @@ func TestSimulation_PreservesAcknowledgedWrites(t *testing.T) {
 }
 
 func TestSimulation_IsDeterministic(t *testing.T) {
+	check.Slow(t)
 	var traces [2]string
 	for i := range traces {
 		t.Run(fmt.Sprint(i), func(t *testing.T) {
@@ -512,7 +516,7 @@ func findViolation(t *testing.T, seed uint64, inject func(*simulation), faults [
 
 // A passing simulation means something only if it fails for known bugs.
 func TestSimulation_DetectsInjectedBugs(t *testing.T) {
-	check.Slow(t)
+	check.Exhaustive(t)
 	for name, bug := range map[string]struct {
 		inject func(*simulation)
 		fault  string // the one that exposes the bug most often; empty for all

@@ -13,6 +13,7 @@ import (
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 	"github.com/coatcheck/coatcheck/sidecar/internal/store"
+	"github.com/coatcheck/coatcheck/tools/dev/check"
 )
 
 // leaderOf returns the node that leads a group, and the other nodes.
@@ -225,6 +226,7 @@ func TestReplica_RebuiltAfterFailure(t *testing.T) {
 
 // The test writes several times the memory limit. With five nodes, memory usage differs by node.
 func TestEviction_KeepsReplicasEqual(t *testing.T) {
+	check.Slow(t)
 	const limit = 1 << 20
 	for _, limits := range []store.Limits{{Total: limit}, {Tenants: map[string]int64{simKeyspace.Tenant: limit}}} {
 		limits.Eviction = store.AllKeysLRU

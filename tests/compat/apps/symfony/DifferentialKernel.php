@@ -7,6 +7,7 @@ namespace App;
 use Coatcheck\Symfony\CoatcheckBundle;
 use Symfony\Bundle\FrameworkBundle\FrameworkBundle;
 use Symfony\Bundle\FrameworkBundle\Kernel\MicroKernelTrait;
+use Symfony\Component\Cache\LockRegistry;
 use Symfony\Component\DependencyInjection\Loader\Configurator\ContainerConfigurator;
 use Symfony\Component\HttpFoundation\JsonResponse;
 use Symfony\Component\HttpFoundation\Request;
@@ -48,6 +49,7 @@ final class DifferentialKernel extends Kernel
     {
         require_once __DIR__ . '/Actor.php';
         $scenario = (require __DIR__ . '/scenarios.php')[$request->query->get('scenario')];
+        self::isolateCacheLocks(dirname($request->query->get('events')));
         $actor = new Actor(
             $this->container->get('plain'),
             $this->container->get('tagged'),
@@ -57,6 +59,20 @@ final class DifferentialKernel extends Kernel
             $request->query->get('events'),
         );
         return new JsonResponse($scenario[$request->query->getInt('actor')]($actor));
+    }
+
+    /**
+     * Symfony locks its own source files while it computes an item, and all sites of a test run share
+     * those. A request that has waited for another site's lock skips a forced recomputation.
+     */
+    private static function isolateCacheLocks(string $directory): void
+    {
+        $sharedFiles = LockRegistry::setFiles([]);
+        $files = array_map(static fn (int $slot) => "$directory/cache-lock-$slot", array_keys($sharedFiles));
+        foreach ($files as $file) {
+            touch($file);
+        }
+        LockRegistry::setFiles($files);
     }
 
     private function configureContainer(ContainerConfigurator $container): void

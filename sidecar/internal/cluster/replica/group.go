@@ -291,13 +291,16 @@ func (g *group) tickLeader(maintenanceDue bool) {
 }
 
 func (g *group) compactLog() {
-	if len(g.outgoing) > 0 { // snapshot receivers need the entries that follow
-		return
+	// A snapshot receiver needs the entries that follow its snapshot, until it has acknowledged them.
+	upTo := g.log.applied
+	for server := range g.outgoing {
+		receiver := replicaOnServer(server, replicasOf(g.log.conf))
+		upTo = min(upTo, g.progress(receiver).Match)
 	}
 	// The log is not charged to the memory limit, so it must stay small in proportion to the data.
 	retainBytes := min(maxRetainedLogBytes, minRetainedLogBytes+g.engine.cfg.Store.Size()/(4*Groups))
 	if g.engine.cfg.failpoints.compactEagerly {
 		retainBytes = 0
 	}
-	g.log.compact(int(retainBytes))
+	g.log.compact(int(retainBytes), upTo)
 }

@@ -45,6 +45,8 @@ func (sim *simulation) assertReplicasEqual() {
 	}
 }
 
+func (s *storage) compactAll() { s.compact(0, s.applied) }
+
 // setnx returns a SET NX command with an incompressible value of the given size.
 func setnx(key []byte, size int) *command.Set {
 	value := make([]byte, size)
@@ -65,7 +67,7 @@ func TestSnapshot_FailsOverwrittenWrites(t *testing.T) {
 	_, future, _ := old.engine.Execute(setnx(keys[0], 1))
 	sim.mustExecute(others[0], setnx(keys[1], 1))
 	for _, node := range others {
-		node.engine.groups[0].log.compact(0)
+		node.engine.groups[0].log.compactAll()
 	}
 	clear(sim.blockedLinks)
 	sim.assertReplicasEqual()
@@ -125,7 +127,7 @@ func TestSnapshot_SkipsOlderEntries(t *testing.T) {
 	node.kill()
 	sim.mustExecute(leader, &command.Delete{Header: command.ForKey(simKeyspace, key)})
 	sim.advance(200) // drops the packets in flight to the node
-	leader.engine.groups[0].log.compact(0)
+	leader.engine.groups[0].log.compactAll()
 	node.start()
 	g := &node.engine.groups[0]
 	g.leader = leader.engine.groups[0].replicaID
@@ -154,6 +156,26 @@ func TestSnapshot_IsNotInstalledByAReplicaThatHasCaughtUp(t *testing.T) {
 	g.engine.post(func() { g.step(leader.id, envelope{Message: offer}) })
 	if sim.advanceUpTo(2000, g.isDiverged) {
 		t.Error("the replica has begun to install the snapshot")
+	}
+}
+
+// The leader is not told that a transfer has ended, and keeps its state until that times out.
+func TestSnapshot_DoesNotPinEntriesThatTheReceiverHas(t *testing.T) {
+	sim := newSimulation(t, 1, 3)
+	sim.awaitBalance(5 * time.Second)
+	leader, others := sim.leaderOf(0)
+	g, receiver := &leader.engine.groups[0], &others[0].engine.groups[0]
+	receiver.engine.post(func() { receiver.markDiverged("injected by test") })
+	sim.advanceUntil("the snapshot is installed", func() bool { return !receiver.isDiverged() })
+	for _, key := range keysInGroup(0, 3) {
+		sim.mustExecute(leader, setnx(key, minRetainedLogBytes))
+	}
+	sim.advance(2 * maintenanceTicks * Tick.Milliseconds())
+	if len(g.outgoing) == 0 {
+		t.Fatal("the transfer's state has already timed out")
+	}
+	if g.log.bytes > 2*minRetainedLogBytes {
+		t.Errorf("the leader retains %d bytes of entries that every replica has", g.log.bytes)
 	}
 }
 

@@ -82,10 +82,11 @@ func (s *storage) append(entries []*pb.Entry) {
 	}
 }
 
-// compact discards applied entries once the log exceeds maxBytes, down to half that size.
-func (s *storage) compact(maxBytes int) {
+// compact discards entries once the log exceeds maxBytes, down to half that size. It keeps those
+// after index upTo, which must have been applied.
+func (s *storage) compact(maxBytes int, upTo uint64) {
 	first, _ := s.FirstIndex()
-	if s.bytes <= maxBytes || s.applied < first {
+	if s.bytes <= maxBytes || upTo < first {
 		return
 	}
 	entries := s.entriesAfter(first - 1)
@@ -95,7 +96,7 @@ func (s *storage) compact(maxBytes int) {
 	}
 	last := first - 1
 	for _, e := range entries {
-		if s.bytes <= maxBytes/2 || e.GetIndex() > s.applied {
+		if s.bytes <= maxBytes/2 || e.GetIndex() > upTo {
 			break
 		}
 		s.bytes -= len(e.GetData())

@@ -139,10 +139,6 @@ func (c *codec) appendRecord(b, record []byte) []byte {
 	return c.setChecksum(c.aead.Seal(b, nonce(c.counter), record, nil), start)
 }
 
-func appendLengthPrefixed(b, record []byte) []byte {
-	return append(binary.AppendUvarint(b, uint64(len(record))), record...)
-}
-
 // appendRecords frames a sequence of length-prefixed records and also returns their count.
 func (c *codec) appendRecords(b, records []byte) ([]byte, uint64) {
 	count := uint64(0)

@@ -35,6 +35,15 @@ func (q *recordQueue) add(parts ...[]byte) int {
 	return added
 }
 
+// reset empties the queue. It keeps the last chunk's buffer for reuse, unless that is large.
+func (q *recordQueue) reset() {
+	spare := q.last[:0]
+	if cap(spare) > maxRetainedBuffer {
+		spare = nil
+	}
+	*q = recordQueue{last: spare}
+}
+
 // prepend moves the records of earlier to the front of the queue.
 func (q *recordQueue) prepend(earlier recordQueue) {
 	if q.size == 0 {

@@ -2,6 +2,7 @@ package journal
 
 import (
 	"bytes"
+	"encoding/binary"
 	"slices"
 	"testing"
 )
@@ -23,7 +24,8 @@ func TestRecordQueue_KeepsOrderAcrossChunks(t *testing.T) {
 				if i < discarded {
 					discardedBytes += added
 				} else {
-					want = appendLengthPrefixed(want, record)
+					want = binary.AppendUvarint(want, uint64(len(record)))
+					want = append(want, record...)
 				}
 			}
 			queue.prepend(earlier)

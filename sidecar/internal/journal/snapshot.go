@@ -91,19 +91,28 @@ func (c *compactor) writeSnapshot(f fsutil.File, number uint64) (size int64, err
 		return 0, err
 	}
 	size = headerSize
-	var entries, frames []byte
+	var pending recordQueue
+	var frames []byte
 	var records uint64
 	write := func() error {
-		var n uint64
-		frames, n = codec.appendRecords(frames[:0], entries)
-		entries = entries[:0]
-		size += int64(len(frames))
-		records += n
-		_, err := w.Write(frames)
-		if err == nil && size/snapshotSyncBytes != (size-int64(len(frames)))/snapshotSyncBytes {
-			err = f.Sync()
+		before := size
+		for chunk := range pending.chunks() {
+			var payload []byte
+			var n uint64
+			frames, payload, n = codec.frameChunk(frames[:0], chunk)
+			records += n
+			for _, part := range [][]byte{frames, payload} {
+				if _, err := w.Write(part); err != nil {
+					return err
+				}
+				size += int64(len(part))
+			}
 		}
-		return err
+		pending.reset()
+		if size/snapshotSyncBytes != before/snapshotSyncBytes {
+			return f.Sync()
+		}
+		return nil
 	}
 	var emitClusterLog func(emit func([]byte))
 	if c.cfg.Cluster != nil {
@@ -116,7 +125,7 @@ func (c *compactor) writeSnapshot(f fsutil.File, number uint64) (size int64, err
 		var err error
 		c.store.SnapshotInParts(shard, func(record []byte) {
 			if c.cfg.PersistValues || !store.IsValueRecord(record) {
-				entries = appendLengthPrefixed(entries, record)
+				pending.add(record)
 			}
 		}, func() { err = cmp.Or(err, write()) })
 		if err := cmp.Or(err, write()); err != nil {
@@ -124,7 +133,7 @@ func (c *compactor) writeSnapshot(f fsutil.File, number uint64) (size int64, err
 		}
 	}
 	if emitClusterLog != nil {
-		emitClusterLog(func(record []byte) { entries = appendLengthPrefixed(entries, record) })
+		emitClusterLog(func(record []byte) { pending.add(record) })
 		if err := write(); err != nil {
 			return 0, err
 		}

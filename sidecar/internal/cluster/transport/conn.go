@@ -395,11 +395,12 @@ func (co *conn) handleFrame(c *Cluster, f frame, running *sync.WaitGroup) error 
 		default:
 			running.Add(1)
 			c.inFlight.Add(1)
+			requestID := f.requestID // capturing f would retain the body until the response
 			(*h).Serve(co.ctx, co.peer.ID, f.body, func(body []byte, err error) {
 				defer running.Done()
 				defer c.inFlight.Add(-1)
 				co.inFlight.Add(-1)
-				co.reply(co.responseFrame(f.requestID, body, err))
+				co.reply(co.responseFrame(requestID, body, err))
 			})
 		}
 	case kindResponse, kindRequestRejected, kindError:

@@ -139,7 +139,7 @@ run_node() {
 run_browser() { go_test -count=1 ./tests/node/browser; }
 run_cluster() { go_test_regular -count=1 ./tests/cluster; }
 run_compat() { go_test_regular -count=1 -p 2 ./tests/compat/...; }
-run_dist() { go_test -count=1 ./tests/dist/...; }
+run_dist() { go_test_regular -count=1 ./tests/dist/...; }
 run_packages() {
     require phpunit /usr/share/php/Illuminate /usr/share/php/Symfony/Bundle/{Framework,Security}Bundle
     local -a options=()
@@ -161,10 +161,7 @@ run_matrix() {
 run_portable() { tools/ci/portable.sh; }
 run_fresh() { tests/dist/fresh/run.sh; }
 run_deb() { tests/dist/deb/run.sh; }
-run_release() {
-    tools/packaging/build.sh release
-    tests/dist/release/run.sh
-}
+run_release() { tools/packaging/build.sh release && tests/dist/release/run.sh; }
 run_docker() { COATCHECK_DOCKER_TEST=1 docker/test.sh; }
 run_fuzz() { tools/ci/fuzz.sh; }
 run_chaos() {

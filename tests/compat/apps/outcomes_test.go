@@ -209,11 +209,12 @@ func TestOutcomes_MatchControls(t *testing.T) {
 	t.Parallel()
 	harness.RequirePHP(t)
 	var cluster *harness.Cluster
+	var redisSocket string
 	if !testing.Short() {
 		cluster = harness.StartCluster(t, "")
+		redisSocket = harness.StartRedis(t)
+		harness.Must(t, os.Chmod(redisSocket, 0o777))
 	}
-	redisSocket := harness.StartRedis(t)
-	harness.Must(t, os.Chmod(redisSocket, 0o777))
 	for _, cfg := range listDeployments() {
 		t.Run(cfg.String(), func(t *testing.T) {
 			if !cfg.isQuick() {

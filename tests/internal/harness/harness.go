@@ -99,7 +99,10 @@ func buildDaemon() error {
 		cgo = "CGO_ENABLED=1"
 	} else if built := os.Getenv("COATCHECK_TEST_DAEMON"); built != "" {
 		// Other users run the daemon too, and may have no access to the checkout.
-		return exec.Command("install", "-m", "755", built, Binary).Run()
+		if out, err := exec.Command("install", "-m", "755", built, Binary).CombinedOutput(); err != nil {
+			return fmt.Errorf("copy the daemon from %s: %w\n%s", built, err, out)
+		}
+		return nil
 	}
 	cmd := exec.Command("go", append(args, "./sidecar/cmd/coatcheck")...)
 	cmd.Dir = Root

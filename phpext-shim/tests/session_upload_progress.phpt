@@ -19,10 +19,9 @@ $server = new WebServer(
 $part = fn (string $head, string $data) => "--part\r\nContent-Disposition: form-data; $head\r\n\r\n$data\r\n";
 $body = $part('name="PHP_SESSION_UPLOAD_PROGRESS"', 'mine') . $part('name="file"; filename="f.bin"', str_repeat('x', 100000)) . "--part--\r\n";
 echo $server->request('/upload.php', "Cookie: PHPSESSID=uploads\r\nContent-Type: multipart/form-data; boundary=part\r\n", $body), "\n";
-// The script changes nothing, so its response does not wait for the release.
-wait_until(fn () => $daemon->countLocks() === 0, 'the session lock to be released');
-var_dump(str_starts_with(read_session($daemon->socket, 'uploads'), 'upload_progress_mine|'));
+var_dump($daemon->countLocks(), str_starts_with(read_session($daemon->socket, 'uploads'), 'upload_progress_mine|'));
 ?>
 --EXPECT--
 [100000,{"upload_progress_mine":[true,true]}]
+int(0)
 bool(true)

@@ -236,21 +236,9 @@ final class WebServer
     /** Sends a request and returns the response body. */
     public function request(string $path, string $headers = '', string $body = ''): string
     {
-        return self::readBody($this->send($path, $headers, $body));
-    }
-
-    /** @return resource the connection, for readBody() */
-    public function send(string $path, string $headers = '', string $body = '')
-    {
         $stream = stream_socket_client("tcp://127.0.0.1:$this->port", $code, $message, TIMEOUT_S);
         $method = $body === '' ? 'GET' : 'POST';
         fwrite($stream, "$method $path HTTP/1.0\r\nContent-Length: " . strlen($body) . "\r\n$headers\r\n$body");
-        return $stream;
-    }
-
-    /** @param resource $stream */
-    public static function readBody($stream): string
-    {
         return explode("\r\n\r\n", stream_get_contents($stream), 2)[1] ?? '';
     }
 }

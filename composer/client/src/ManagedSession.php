@@ -4,7 +4,6 @@ declare(strict_types=1);
 
 namespace Coatcheck\Client;
 
-use Coatcheck\Client\Transport\StreamTransport;
 use Coatcheck\ConnectionException;
 use Coatcheck\Exception as CoatcheckException;
 use Coatcheck\OutcomeUnknownException;
@@ -24,9 +23,6 @@ final class ManagedSession
 {
     /** The encodings of an empty $_SESSION: php, php_serialize, igbinary and msgpack. */
     private const EMPTY_SESSIONS = ['', 'a:0:{}', "\0\0\0\2\x14\0", "\x90"];
-
-    /** An unacknowledged touch includes the data. Beyond this size, waiting for a response is cheaper. */
-    private const MAX_UNACKNOWLEDGED_BYTES = 32 * 1024;
 
     /** The result of open(); null until it succeeds. */
     public ?SessionOpenResult $opened = null;
@@ -212,10 +208,6 @@ final class ManagedSession
             $params += $isBookkeeping && $this->revision !== 0 ? ['bookkeeping' => true] : [];
         }
         $this->hasUnsavedId = false; // a failed write must not be followed by an empty one
-        if ($isTouch && $release && $this->tryToNotifyTouch($params + $onDemand)) {
-            $this->mayBeLocked = false;
-            return;
-        }
         try {
             $response = $this->client->call('session.commit', $params);
             if (!$response['stored']) {
@@ -298,21 +290,6 @@ final class ManagedSession
         } catch (CoatcheckException $exception) {
             return $exception;
         }
-    }
-
-    /**
-     * Sends a touch without waiting for the response, if nothing depends on it: no script can look
-     * at the lock after PHP's final write, and the next request is willing to wait for it.
-     *
-     * @param array<string, mixed> $params including the data, which the daemon cannot ask for
-     */
-    private function tryToNotifyTouch(array $params): bool
-    {
-        $isPlainTouch = $this->revision !== 0 && strlen($params['data']) <= self::MAX_UNACKNOWLEDGED_BYTES;
-        $transport = $this->client->getTransport();
-        return $isPlainTouch && $this->usableToken() !== '' && $this->options->waitSeconds > 0
-            && $transport instanceof StreamTransport && RequestContext::isFinalWrite()
-            && $transport->tryToNotifyCommit($params);
     }
 
     /** @return array<string, mixed> */

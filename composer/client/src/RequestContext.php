@@ -102,18 +102,6 @@ final class RequestContext
         return false;
     }
 
-    /** Reports whether PHP is saving the session at the end of a web request, after all user code. */
-    public static function isFinalWrite(): bool
-    {
-        if (PHP_SAPI === 'cli' || !function_exists('debug_backtrace')) {
-            return false;
-        }
-        $calls = debug_backtrace(DEBUG_BACKTRACE_IGNORE_ARGS);
-        $outermost = end($calls);
-        $isHandler = is_a($outermost['class'] ?? '', \SessionHandlerInterface::class, true);
-        return $isHandler && in_array($outermost['function'], ['write', 'updateTimestamp'], true) && !isset($outermost['file']);
-    }
-
     /**
      * Reports whether PHP is calling the handler's destroy() because a fatal error interrupted
      * session decoding. No userland frame is on the stack in that case, and it is not a logout.

@@ -42,22 +42,6 @@ final class LockingTest extends SessionTestCase
         self::assertTrue($this->client->commitSession('revoked', $opened->fencingToken, 'n|i:1;', 60, 'token'));
     }
 
-    public function testUnchangedSessionDoesNotWaitForRelease(): void
-    {
-        $this->request('count', 'idle')->body();
-        $options = ['transport' => 'stream'];
-        $ini = ['session.gc_maxlifetime' => '86400'];
-        $request = $this->request('unchanged', 'idle', ['barrier' => $this->barrierPath()], $options, $ini);
-        $request->awaitOutput('held');
-        $this->daemon->pause();
-        $this->resumeHolder();
-        $body = $request->body();
-        $this->daemon->resume();
-        self::assertSame("held\n", $body);
-        Daemon::eventually('the lock is released', fn () => $this->countLocks() === 0);
-        self::assertGreaterThan(80_000_000, $this->client->sessions('idle')[0]['ttl_ms']);
-    }
-
     public function testKilledHolderReleasesLockImmediately(): void
     {
         $holder = $this->startHolder('killed');

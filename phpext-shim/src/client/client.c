@@ -209,10 +209,6 @@ static bool coat_handle_hello(coat_batch *batch, const coat_response *response)
 		coat_set_io_error(batch, COAT_IO_CLOSED);
 		return false;
 	}
-	/* If the previous daemon missed this release, the inherited byte would keep the lock alive. */
-	if (conn->liveness.is_inherited && conn->unacknowledged_release.length > 0) {
-		coat_connection_enqueue(conn, &conn->unacknowledged_release);
-	}
 	if (!coat_has_pending_responses(batch)) {
 		batch->conn->batch_state = COAT_BATCH_IDLE;
 	}

@@ -121,7 +121,6 @@ void coat_connections_free(coat_connection *connections)
 		coat_buffer_free(&connections->backlog);
 		zend_hash_destroy(&connections->tracked_locks);
 		coat_buffer_free(&connections->pending_releases);
-		coat_buffer_free(&connections->unacknowledged_release);
 		coat_buffer_free(&connections->in);
 		pefree(connections->socket, 1);
 		pefree(connections, 1);
@@ -422,19 +421,4 @@ void coat_connection_enqueue(coat_connection *conn, const coat_buffer *frames)
 	}
 	coat_buffer_append(&conn->backlog, frames->data, frames->length);
 	coat_flush_backlog(conn);
-}
-
-bool coat_connection_try_send(coat_connection *conn, const coat_buffer *frame)
-{
-	bool is_idle = conn->batch_state == COAT_BATCH_IDLE && conn->backlog.length == 0;
-	ssize_t sent;
-
-	if (!is_idle || !coat_connection_try_reuse(conn)) {
-		return false;
-	}
-	sent = send(conn->fd, frame->data, frame->length, MSG_NOSIGNAL | MSG_DONTWAIT);
-	if (sent > 0 && (size_t)sent < frame->length) {
-		coat_buffer_append(&conn->backlog, frame->data + sent, frame->length - (size_t)sent);
-	}
-	return sent == (ssize_t)frame->length;
 }

@@ -62,8 +62,6 @@ typedef struct coat_connection {
 	coat_near_cache near_cache;
 	HashTable tracked_locks;      /* see bound_locks.h. Survives reconnects */
 	coat_buffer pending_releases; /* likewise */
-	/* Releases the last session lock that was given up without a response. Survives reconnects. */
-	coat_buffer unacknowledged_release;
 	coat_buffer out;
 	coat_buffer scratch; /* see coat_connection_scratch */
 	coat_buffer backlog; /* queued bytes, starting at offset backlog.frame; sent before `unsent` */
@@ -123,9 +121,5 @@ coat_buffer *coat_connection_scratch(coat_connection *conn);
 
 /* Queues frames behind any pending data and flushes as much as possible without blocking. */
 void coat_connection_enqueue(coat_connection *conn, const coat_buffer *frames);
-
-/* Sends a notification on an idle connection without blocking. Returns whether the kernel accepted
- * all of it. Otherwise the caller must execute a batch, which completes a partly sent frame. */
-bool coat_connection_try_send(coat_connection *conn, const coat_buffer *frame);
 
 #endif

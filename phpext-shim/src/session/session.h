@@ -88,8 +88,7 @@ bool coat_send_open(coat_session *session, coat_open_mode mode);
 bool coat_is_unchanged(const coat_session *session, zend_string *data);
 
 /* Stores `data`, or only extends the session's lifetime if it is unchanged, and atomically releases
- * the lock. A NULL `label` keeps the stored one. Returns false and sets err on failure. At request
- * shutdown, it does not wait for the response if the session is unchanged. */
+ * the lock. A NULL `label` keeps the stored one. Returns false and sets err on failure. */
 bool coat_send_commit(
 	coat_session *session, zend_string *data, const zend_string *label, zend_long maxlifetime, coat_error *err);
 

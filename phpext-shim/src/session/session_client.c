@@ -7,9 +7,6 @@
 #define COAT_DEFAULT_LIFETIME_S 1440
 #define COAT_MAX_LIFETIME_S (100 * 365 * 86400LL)
 
-/* An unacknowledged touch includes the data. Beyond this size, waiting for a response is cheaper. */
-#define COAT_MAX_UNACKNOWLEDGED_BYTES (32 * 1024)
-
 bool coat_is_current(const coat_session *session, zend_string *id)
 {
 	return strcmp(session->id, ZSTR_VAL(id)) == 0;
@@ -22,18 +19,6 @@ static void coat_put_copy(coat_buffer *out, const coat_session *session)
 	}
 }
 
-static void coat_put_session(coat_buffer *out, const coat_session *session, const char *id, bool with_token)
-{
-	coat_put_string(out, "id", id, strlen(id));
-	if (session->settings.prefix_length > 0) {
-		coat_put_string(out, "prefix", session->settings.prefix, session->settings.prefix_length);
-	}
-	coat_put_string(out, "token", with_token ? session->token : NULL, COAT_TOKEN_LENGTH);
-	if (with_token) {
-		coat_put_copy(out, session);
-	}
-}
-
 /* Any session request may wait up to lock_wait for a daemon that is starting. */
 static coat_buffer *coat_begin_session_request(const coat_session *session, coat_batch *batch, const char *method,
 	const char *id, bool with_token, coat_error *err)
@@ -43,7 +28,14 @@ static coat_buffer *coat_begin_session_request(const coat_session *session, coat
 	coat_batch_begin(batch, coat_connection_get(session->settings.socket), &session->settings, err);
 	batch->wait_ms = session->settings.lock_wait_ms;
 	out = coat_batch_add(batch, method, strlen(method));
-	coat_put_session(out, session, id, with_token);
+	coat_put_string(out, "id", id, strlen(id));
+	if (session->settings.prefix_length > 0) {
+		coat_put_string(out, "prefix", session->settings.prefix, session->settings.prefix_length);
+	}
+	coat_put_string(out, "token", with_token ? session->token : NULL, COAT_TOKEN_LENGTH);
+	if (with_token) {
+		coat_put_copy(out, session);
+	}
 	return out;
 }
 
@@ -445,42 +437,6 @@ static bool coat_try_commit(coat_session *session, const coat_commit *commit, co
 	return stored.number;
 }
 
-/* Reports whether nothing depends on the response to a touch. That requires PHP's final write, after
- * which no script can look at the lock; a next request that is willing to wait for it; and a liveness
- * byte, through which a restarted daemon releases it. */
-static bool coat_may_skip_response(const coat_session *session, const coat_commit *commit)
-{
-	bool is_final_write = !EG(current_execute_data) && strcmp(sapi_module.name, "cli") != 0;
-	bool is_plain_touch = commit->is_touch && session->record == COAT_RECORD_STORED &&
-	                      ZSTR_LEN(commit->data) <= COAT_MAX_UNACKNOWLEDGED_BYTES;
-	bool holds_lock = session->lock == COAT_LOCK_GRANTED && session->token_active;
-	const coat_connection *conn = coat_connection_get(session->settings.socket);
-
-	return is_final_write && is_plain_touch && holds_lock && session->settings.lock_wait_ms > 0 &&
-	       (conn->locks & COAT_SESSION_LOCK) && conn->liveness.state != COAT_LIVENESS_DISABLED;
-}
-
-/* Sends a touch as a notification. Returns false if it has to be sent as a request. */
-static bool coat_try_notify_touch(const coat_session *session, coat_commit commit)
-{
-	coat_connection *conn = coat_connection_get(session->settings.socket);
-	coat_buffer *out = coat_connection_scratch(conn);
-	coat_buffer *release = &conn->unacknowledged_release;
-
-	commit.full_payload = true; /* the daemon cannot ask for it */
-	coat_notification_begin(out, ZEND_STRL("session.commit"));
-	coat_put_session(out, session, session->id, true);
-	coat_put_commit(out, session, &commit);
-	if (coat_request_end(out) > conn->max_frame || !coat_connection_try_send(conn, out)) {
-		return false;
-	}
-	release->length = 0;
-	coat_notification_begin(release, ZEND_STRL("session.release"));
-	coat_put_session(release, session, session->id, true);
-	coat_request_end(release);
-	return true;
-}
-
 bool coat_send_commit(
 	coat_session *session, zend_string *data, const zend_string *label, zend_long maxlifetime, coat_error *err)
 {
@@ -492,10 +448,6 @@ bool coat_send_commit(
 	}
 	commit.is_touch = coat_is_unchanged(session, data);
 	commit.full_payload = commit.is_touch && session->record == COAT_RECORD_MISSING;
-	if (coat_may_skip_response(session, &commit) && coat_try_notify_touch(session, commit)) {
-		coat_mark_released(session);
-		return true;
-	}
 	stored = coat_try_commit(session, &commit, err);
 	if (!stored && err->kind == COAT_ERROR_NONE) {
 		commit.full_payload = true;

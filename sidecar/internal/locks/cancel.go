@@ -65,12 +65,6 @@ func (c *Client) EndWorkerRequest() {
 	c.releaseAll(c.removeHeld(func(h *heldLock) bool { return !h.request.WorkerScoped }))
 }
 
-// Abandon releases the lock of cmd if token still holds it through this client. It is for a holder
-// that cannot learn that its own release has failed.
-func (c *Client) Abandon(cmd command.Command, token []byte) {
-	c.releaseAll(c.removeHeld(func(h *heldLock) bool { return h.holdID == holdIDOf(cmd, token) }))
-}
-
 // HoldsLocks reports whether closing the client would release a lock.
 func (c *Client) HoldsLocks() bool {
 	c.mu.Lock()

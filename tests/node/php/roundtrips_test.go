@@ -53,21 +53,19 @@ func TestReadAndClose_TakesOneRoundTripAndWritesNothing(t *testing.T) {
 
 const journalBytesMetric = "coatcheck_journal_written_bytes_total"
 
-// The daemon is suspended, so a request that waited for its release would report a timeout.
-func TestUnchangedSession_DoesNotWaitForRelease(t *testing.T) {
-	t.Parallel()
-	s := startSite(t, siteConfig{workers: 1, daemon: dataSetting})
-	v := s.visitor()
-	v.get("count.php").MustBeOK(t)
-	h := v.hold("untouched.php", "ini[session.gc_maxlifetime]=86400")
-	harness.Must(t, syscall.Kill(s.PID(), syscall.SIGSTOP))
-	response := h.finish()
-	harness.Must(t, syscall.Kill(s.PID(), syscall.SIGCONT))
-	response.MustBeOK(t)
+func TestUnchangedSession_IsReleasedBeforeTheResponseEnds(t *testing.T) {
+	forEachHandler(t, siteConfig{workers: 1, daemon: dataSetting}, func(t *testing.T, s scriptedSite) {
+		v := s.login()
+		s.run(v, "exit", "ini[session.gc_maxlifetime]=86400").MustBeOK(t)
+		require(t, harness.Field(t, s.MustCall("server.status"), "locks") == int64(0), "the session is still locked")
+		row := s.MustCall("server.sessions").([]any)[0]
+		require(t, harness.Field(t, row, "ttl_ms").(int64) > 80_000_000, "the session was not refreshed: %v", row)
 
-	s.awaitStatus("locks", 0)
-	row := s.MustCall("server.sessions").([]any)[0]
-	require(t, harness.Field(t, row, "ttl_ms").(int64) > 80_000_000, "the session was not refreshed: %v", row)
-	v.get("count.php").MustBeOK(t)
-	require(t, v.readSession(t) == `{"n":2}`, "the worker's next request failed")
+		// A request that did not wait for the suspended daemon would report no timeout.
+		request := s.start(v, "pause,exit", "ini[coatcheck.timeout_ms]=1000", noLockWait)
+		harness.Must(t, syscall.Kill(s.PID(), syscall.SIGSTOP))
+		response := request.finish()
+		harness.Must(t, syscall.Kill(s.PID(), syscall.SIGCONT))
+		response.MustWarn(t, "refresh")
+	})
 }

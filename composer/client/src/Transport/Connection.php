@@ -333,21 +333,6 @@ final class Connection
     }
 
     /**
-     * Sends a notification on an idle connection without blocking.
-     *
-     * @return bool whether the kernel accepted all of it. If not, the next batch sends the rest
-     */
-    public function tryToSend(string $frame): bool
-    {
-        if ($this->isBusy() || $this->outstanding > 0 || !$this->isAlive()) {
-            return false;
-        }
-        $this->enqueue($frame);
-        $this->flushWithoutBlocking();
-        return $this->writeBuffer === '';
-    }
-
-    /**
      * In a web server the connection can outlive the PHP request: it is persistent, or a child
      * process has inherited it. Call this before acquiring a lock, while there is still memory.
      */

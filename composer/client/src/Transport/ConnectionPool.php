@@ -66,24 +66,6 @@ final class ConnectionPool
         }
     }
 
-    /**
-     * Sends a session.commit that releases its lock as a notification, over the connection that holds
-     * the lock. Should the daemon miss it, the liveness byte ends with the PHP request.
-     *
-     * @param array<string, mixed> $params
-     * @return bool false if the caller must send it as a request
-     */
-    public function tryToNotifyCommit(array $params): bool
-    {
-        $connection = $this->blocking[0];
-        $isSent = Liveness::isSupported() && isset($connection->sessionTokens[$params['token']])
-            && $connection->tryToSend(RequestBatch::encodeNotification('session.commit', $params));
-        if ($isSent) {
-            $this->untrackSessionToken($params['token']);
-        }
-        return $isSent;
-    }
-
     public function registerAsLockHolder(): void
     {
         self::$lockHolders ??= new \WeakMap();
@@ -211,8 +193,7 @@ final class ConnectionPool
             return;
         }
         foreach ($requests as [$method, $params]) {
-            $isQueued = isset($params['token']) || ($params['read_only'] ?? false) === true;
-            $waitsForLock = $isQueued && Methods::requestedWaitSeconds($method, $params) > 0;
+            $waitsForLock = isset($params['token']) && Methods::requestedWaitSeconds($method, $params) > 0;
             if ($waitsForLock && $this->isHeldByAnotherCoroutine(new BoundLock($params))) {
                 throw ExceptionFactory::create(
                     UnavailableException::class,

@@ -194,7 +194,7 @@ final class Liveness
     }
 
     /** Other kernels may install or discard a descriptor when its message is only peeked at. */
-    public static function isSupported(): bool
+    private static function isSupported(): bool
     {
         return PHP_OS_FAMILY === 'Linux'
             && function_exists('stream_select')

@@ -58,18 +58,6 @@ final class StreamTransport implements TransportInterface
         return array_combine(array_keys($calls), $this->pool->execute($requests, $this->options));
     }
 
-    /**
-     * @param array<string, mixed> $params
-     *
-     * @see ConnectionPool::tryToNotifyCommit()
-     *
-     * @internal
-     */
-    public function tryToNotifyCommit(array $params): bool
-    {
-        return $this->pool->tryToNotifyCommit($params);
-    }
-
     public function socket(): string
     {
         return $this->options->socket;

@@ -18,33 +18,6 @@ var conflictPolicies = map[string]command.ConflictPolicy{
 }
 
 func sessionCommit(c *conn, req wire.SessionCommitRequest) (wire.SessionCommitResponse, error) {
-	if c.req.Notification && req.Touch && req.Release {
-		return c.touchUnacknowledged(req)
-	}
-	return c.commit(req)
-}
-
-// touchUnacknowledged takes the steps that a client would take after seeing the responses: it stores
-// the data only if the session is missing, and gives up the lock if the commit did not release it.
-// The first attempt omits the data, so that it succeeds even if the journal is full.
-func (c *conn) touchUnacknowledged(req wire.SessionCommitRequest) (wire.SessionCommitResponse, error) {
-	header, err := c.openSessionHeader(req.OpenSessionRef)
-	if err != nil {
-		return wire.SessionCommitResponse{}, err
-	}
-	touch := req
-	touch.Data = nil
-	resp, err := c.commit(touch)
-	if err == nil && !resp.Stored {
-		resp, err = c.commit(req)
-	}
-	if !resp.Released {
-		c.client.Abandon(&command.SessionRelease{Header: header}, req.Token)
-	}
-	return resp, err
-}
-
-func (c *conn) commit(req wire.SessionCommitRequest) (wire.SessionCommitResponse, error) {
 	cmd, err := c.commitCommand(req)
 	if err != nil {
 		return wire.SessionCommitResponse{}, err

@@ -1,15 +1,11 @@
 package native
 
 import (
-	"encoding/binary"
 	"fmt"
 	"strings"
-	"syscall"
 	"testing"
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
-	"github.com/coatcheck/coatcheck/sidecar/internal/journal"
-	"github.com/coatcheck/coatcheck/sidecar/internal/store"
 	"github.com/coatcheck/coatcheck/sidecar/internal/wire"
 	"github.com/coatcheck/coatcheck/tools/dev/check"
 )
@@ -221,43 +217,6 @@ func TestSessionOpen_ReadOnlyWaiterReadsCopy(t *testing.T) {
 	}
 	if got := holder.mustCall("session.open", "id", "id", "read_only", true); field(t, got, "found") != false {
 		t.Errorf("a later arrival read %v", got)
-	}
-}
-
-// notify sends a notification, by replacing the header [0, 1, of a request with [2,.
-func (r *rawConn) notify(method string, params ...any) {
-	body := append([]byte{0x93, 2}, wire.AppendRequest(nil, 1, method, p(params...))[7:]...)
-	r.send(binary.BigEndian.AppendUint32(nil, uint32(len(body))), body)
-}
-
-// fullJournal is a journal.Persister that accepts no more data.
-type fullJournal struct{}
-
-func (fullJournal) Ready() error           { return syscall.ENOSPC }
-func (fullJournal) Commit() error          { return syscall.ENOSPC }
-func (fullJournal) CommitKey([]byte) error { return syscall.ENOSPC }
-
-func TestSessionCommit_NotificationAlwaysReleases(t *testing.T) {
-	for name, test := range map[string]struct {
-		persister  journal.Persister
-		ttlMillis  int
-		wantExists bool
-	}{
-		"missing session": {ttlMillis: 60_000, wantExists: true},
-		"invalid request": {ttlMillis: 0},
-		"full journal":    {persister: fullJournal{}, ttlMillis: 60_000},
-	} {
-		t.Run(name, func(t *testing.T) {
-			srv := startServerWith(t, journal.NewLocal(store.New(store.Limits{}), now, test.persister), nil)
-			r := srv.dialWithHello()
-			r.send(wire.AppendRequest(nil, 2, "session.open", p("id", "id", "token", "t")))
-			r.notify("session.commit", "id", "id", "token", "t", "fencing_token", field(t, r.expect(2), "fencing_token"),
-				"touch", true, "data", "x", "ttl_ms", test.ttlMillis, "release", true)
-			r.send(wire.AppendRequest(nil, 3, "session.open", p("id", "id", "token", "next")))
-			if next := r.expect(3); field(t, next, "found") != test.wantExists {
-				t.Errorf("the next request got %v", next)
-			}
-		})
 	}
 }
 

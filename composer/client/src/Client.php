@@ -44,8 +44,6 @@ final class Client implements ClientInterface
      *     - transport: auto (default), extension or stream
      *     - connect_timeout: seconds, by default coatcheck.connect_timeout_ms or 1.0; stream only
      *     - timeout: seconds, by default coatcheck.timeout_ms or 5.0; stream only
-     *     - persistent: reuse the connection across PHP requests, true; stream only,
-     *       and no effect on the command line
      *
      * @throws InvalidArgumentException if the socket or an option is invalid
      */

@@ -17,7 +17,6 @@ final class ConnectOptions
         'transport' => 'auto',
         'connect_timeout' => 1.0,
         'timeout' => 5.0,
-        'persistent' => true,
     ];
 
     /** The kernel's limit on the length of a socket path, in bytes. */
@@ -30,11 +29,8 @@ final class ConnectOptions
     /** Excludes the time that a blocking request spends waiting. */
     public readonly float $timeoutSeconds;
 
-    /** Whether the connection is reused across PHP requests. Never true on the command line. */
-    public readonly bool $isPersistent;
-
     /**
-     * @param string $dsn /path, unix:///path?timeout=2 or coatcheck:///path?persistent=0
+     * @param string $dsn /path, unix:///path or coatcheck:///path?timeout=2
      * @param array<string, mixed> $options override the options in the DSN
      *
      * @throws InvalidArgumentException if the path or an option is invalid
@@ -55,9 +51,6 @@ final class ConnectOptions
         $this->transport = self::parseChoice('transport', $options['transport'], ['auto', 'extension', 'stream']);
         $this->connectTimeoutSeconds = self::parseSeconds('connect_timeout', $options['connect_timeout']);
         $this->timeoutSeconds = self::parseSeconds('timeout', $options['timeout']);
-        $isPersistent = filter_var($options['persistent'], FILTER_VALIDATE_BOOL, FILTER_NULL_ON_FAILURE)
-            ?? throw new InvalidArgumentException('the option persistent must be true or false');
-        $this->isPersistent = $isPersistent && !in_array(PHP_SAPI, ['cli', 'phpdbg', 'embed'], true);
     }
 
     /** @return array<string, float|string> in seconds; an invalid value is left for validation */

@@ -12,7 +12,7 @@ use Coatcheck\InvalidArgumentException;
 
 /**
  * Session handler settings. They have the names of the extension's INI settings, which also supply
- * the defaults, with the addition of transport and persistent.
+ * the defaults, with the addition of transport.
  *
  * A session.save_path such as unix:///run/coatcheck/coatcheck.sock?lock_wait=10 overrides the
  * options passed to register(). A directory path selects the session namespace.
@@ -23,7 +23,6 @@ final class Settings
         'lock_wait', 'lock_lease', 'lock_failure', 'session_locking', 'prefix', 'timeout_ms', 'connect_timeout_ms',
         'merge_keys', 'label_key',
     ];
-    private const CLIENT_OPTIONS = ['transport', 'persistent'];
     private const MAX_MS = 86_400_000;
 
     public readonly string $socket;
@@ -40,7 +39,7 @@ final class Settings
      */
     public function __construct(array $options = [], string $directory = '')
     {
-        self::rejectUnknownOptions($options, [...self::SAVE_PATH_OPTIONS, 'socket', ...self::CLIENT_OPTIONS]);
+        self::rejectUnknownOptions($options, [...self::SAVE_PATH_OPTIONS, 'socket', 'transport']);
         $options += ['socket' => Client::getDefaultSocket()];
         foreach (self::SAVE_PATH_OPTIONS as $name) {
             $options[$name] ??= IniSettings::get($name);
@@ -62,7 +61,7 @@ final class Settings
             'lock_wait' => $options['lock_wait'],
             'lock_failure' => $options['lock_failure'],
         ], $directory);
-        $connection = array_intersect_key($options, array_flip(self::CLIENT_OPTIONS));
+        $connection = array_intersect_key($options, ['transport' => true]);
         foreach (['connect_timeout', 'timeout'] as $name) {
             if (isset($options["{$name}_ms"])) {
                 $connection[$name] = self::parseMilliseconds("{$name}_ms", $options["{$name}_ms"]) / 1000;

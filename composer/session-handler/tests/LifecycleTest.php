@@ -68,7 +68,7 @@ final class LifecycleTest extends SessionTestCase
         Daemon::eventually('the lock is free', fn () => $this->countLocks() === 0);
         self::assertSame("bool(true)\n[]\nbool(true)\n", $server->get('start.php', ['set' => 'v'], $cookie));
         self::assertSame("bool(true)\n{\"set\":\"v\"}\nbool(true)\n", $server->get('start.php', [], $cookie));
-        self::assertSame(2, $this->client->status()['connections'], 'the worker and this test');
+        Daemon::eventually('only this test is connected', fn () => $this->client->status()['connections'] === 1);
     }
 
     public function testCallbacksInUnusualOrder(): void

@@ -92,7 +92,7 @@ final class SettingsTest extends TestCase
             ['lock_lease', 0.0001], ['timeout_ms', '0'], ['timeout_ms', '0.5'], ['timeout_ms', 'fast'],
             ['connect_timeout_ms', -3], ['lock_failure', 'panic'], ['socket', 'relative.sock'],
             ['socket', '/' . str_repeat('x', 107)], ['prefix', str_repeat('p', 256)], ['session_locking', 'enabled'],
-            ['session_locking', ''], ['lock_wiat', 5], ['transport', 'pigeon'], ['persistent', 'maybe'],
+            ['session_locking', ''], ['lock_wiat', 5], ['transport', 'pigeon'],
         ];
         foreach ($values as [$name, $value]) {
             $rejection = Thrown::by(static fn () => new Handler([$name => $value]), InvalidArgumentException::class);

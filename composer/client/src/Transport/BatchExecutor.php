@@ -149,7 +149,7 @@ final class BatchExecutor
             $isComplete = true;
             return true;
         } catch (TransportException $exception) {
-            $wasEstablished = $this->connection->isEstablished;
+            $wasEstablished = $this->connection->isEstablished();
             if ($exception->kind === TransportException::TIMED_OUT) {
                 $this->connection->markUnresponsive();
             } elseif ($exception->kind !== TransportException::OVERSIZED) {
@@ -190,7 +190,7 @@ final class BatchExecutor
         if (strlen($batch->frames) <= self::MAX_BYTES_BEFORE_HANDSHAKE) {
             return;
         }
-        if ($this->connection->maxFrame === null) {
+        if (!$this->connection->isEstablished()) {
             $id = $this->connection->reserveIds(1);
             $this->connection->enqueue(StreamTransport::encodeHello($id), 1);
             $this->connection->flush($this->maxResponseBytes(), $deadline);
@@ -212,7 +212,7 @@ final class BatchExecutor
 
     private function sendAndReceive(RequestBatch $batch, Deadline $deadline): void
     {
-        $helloId = $this->connection->isEstablished ? null : $this->connection->reserveIds(1);
+        $helloId = $this->connection->isEstablished() ? null : $this->connection->reserveIds(1);
         if ($helloId !== null) {
             $this->connection->enqueue(StreamTransport::encodeHello($helloId), 1);
         }
@@ -222,7 +222,7 @@ final class BatchExecutor
         $unsent = $this->connection->flush($this->maxResponseBytes(), $deadline);
         $batch->wasSent = $batch->wasSent || $unsent < strlen($batch->frames);
         $pingId = null;
-        while (!$this->connection->isEstablished || !$batch->isComplete() || $pingId !== null) {
+        while (!$this->connection->isEstablished() || !$batch->isComplete() || $pingId !== null) {
             try {
                 [, $id, $error, $result] = $this->receive($this->nextReadDeadline($batch, $pingId, $deadline));
             } catch (TransportException $exception) {
@@ -272,7 +272,6 @@ final class BatchExecutor
             throw TransportException::malformed('invalid max_frame in the handshake response');
         }
         $this->connection->maxFrame = $maxFrame;
-        $this->connection->isEstablished = true;
     }
 
     /**
@@ -321,9 +320,7 @@ final class BatchExecutor
     /** The maximum size of a response, in bytes. */
     private function maxResponseBytes(): int
     {
-        // A persistent connection does not remember the limit that an earlier PHP request learned.
-        $fallback = $this->connection->isEstablished ? self::MAX_FRAME_LIMIT : self::DEFAULT_MAX_FRAME;
-        return ($this->connection->maxFrame ?? $fallback) + self::ENVELOPE_BYTES;
+        return ($this->connection->maxFrame ?? self::DEFAULT_MAX_FRAME) + self::ENVELOPE_BYTES;
     }
 
     private function trackBoundLocks(RequestBatch $batch): void
@@ -337,7 +334,7 @@ final class BatchExecutor
             } else {
                 $this->connection->sessionTokens[(string) $params['token']] = true;
             }
-            $this->connection->releaseLocksAfterShutdown();
+            $this->connection->closeAfterShutdown();
             $this->pool->registerAsLockHolder();
         }
     }

@@ -9,15 +9,8 @@ use Coatcheck\Client\ExceptionFactory;
 use Coatcheck\ConnectionException;
 
 /**
- * A framed connection to the daemon. All I/O has a deadline.
- *
- * A persistent stream outlives the PHP request, but this object does not. State is passed to the
- * next request in the stream's chunk size, which PHP preserves:
- *
- * - PHP's default: the stream is new.
- * - READY: the handshake is complete and no response is outstanding.
- * - BUSY: responses are outstanding, so the next PHP request reconnects.
- * - UNRESPONSIVE and above: a request timed out. Requests fail fast until data arrives.
+ * A framed connection to the daemon, which ends with the PHP request at the latest. All I/O has a
+ * deadline.
  *
  * Closing the connection releases its bound locks. Within a PHP request it is therefore closed only
  * when it is broken or holds none.
@@ -29,26 +22,17 @@ use Coatcheck\ConnectionException;
  */
 final class Connection
 {
-    private const READY = 65536;
-    private const BUSY = 65537;
-
-    /** A base value, to which the monotonic time of the timeout is added in seconds. */
-    private const UNRESPONSIVE = 1 << 20;
-
     /** How long a request waits for an unresponsive daemon to recover. */
     private const PROBE_MICROSECONDS = 100_000;
 
     /** After this time a new connection is tried, in case only the old one is stuck. */
     private const MAX_UNRESPONSIVE_SECONDS = 60;
 
-    /** The frame of [2, "server.end_request", {}]. */
-    private const END_REQUEST = "\0\0\0\x16\x93\x02\xb2server.end_request\x80";
-
     /** An empty Unix socket buffer accepts this many bytes without blocking. */
     private const WRITE_CHUNK_BYTES = 65536;
 
-    /** At least the stream's chunk size, so that PHP buffers nothing that Coroutine::read() would skip. */
-    private const READ_BYTES = self::BUSY;
+    /** Also the stream's chunk size, so that PHP buffers nothing that Coroutine::read() would skip. */
+    private const READ_BYTES = 65536;
 
     /** Bounds the delay of a signal that arrives just before the process blocks. */
     private const SIGNAL_CHECK_SECONDS = 0.1;
@@ -67,8 +51,6 @@ final class Connection
     private const ECONNREFUSED = [111, 61];
     private const EINTR = [4];
     private const EAGAIN = [11, 35];
-
-    public bool $isEstablished = false;
 
     /** The daemon's frame size limit in bytes; null until the handshake reports it. */
     public ?int $maxFrame = null;
@@ -108,16 +90,10 @@ final class Connection
     /** Whether Swoole has replaced the stream's implementation. */
     private bool $isHooked = false;
 
-    /** @var resource|null see releaseLocksAfterShutdown() */
-    private $shutdownHook = null;
+    /** @var array<int, resource> by the ID of the stream that each follows; see closeAfterShutdown() */
+    private array $shutdownHooks = [];
 
-    /**
-     * Only the first stream of a PHP request may be persistent. A later one may be opened for PHP's
-     * final session write, when it is too late: PHP would crash on reusing it.
-     */
-    private bool $mayPersist;
-
-    private int $nextId;
+    private int $nextId = 1;
     private int $pid = 0;
     private string $readBuffer = '';
 
@@ -131,13 +107,9 @@ final class Connection
     public function __construct(
         private readonly ConnectOptions $options,
         private readonly Liveness $liveness,
-        bool $isPersistent,
         private readonly bool $mayYield = false,
     ) {
         $this->signals = new SignalGuard();
-        // A random start prevents late responses to an earlier PHP request from matching.
-        $this->nextId = random_int(1, 0x3fffffff);
-        $this->mayPersist = $isPersistent && PostShutdownHook::isSupported();
     }
 
     /** Reserves $count consecutive request IDs and returns the first. */
@@ -175,6 +147,12 @@ final class Connection
         $this->signals->resume();
     }
 
+    /** Reports whether the handshake is complete. */
+    public function isEstablished(): bool
+    {
+        return $this->maxFrame !== null;
+    }
+
     public function mayHoldLocks(): bool
     {
         return $this->mayHoldNamedLocks || $this->sessionTokens !== [];
@@ -199,17 +177,17 @@ final class Connection
     }
 
     /**
-     * Connects, or reuses a persistent connection. Waits for a daemon that is restarting, but fails
-     * immediately if none is running.
+     * Connects. Waits for a daemon that is restarting, but fails immediately if none is running.
      *
      * @throws ConnectionException if the connection fails
      */
     public function open(): void
     {
+        $address = "unix://{$this->options->socket}";
         $deadline = Deadline::in($this->options->connectTimeoutSeconds);
         while (true) {
-            $stream = $this->tryToConnect($errno, $errorMessage);
-            if ($stream !== null) {
+            $stream = @stream_socket_client($address, $errno, $errorMessage, $this->options->connectTimeoutSeconds);
+            if ($stream !== false) {
                 $this->adoptStream($stream);
                 return;
             }
@@ -230,7 +208,6 @@ final class Connection
     public function markUnresponsive(): void
     {
         $this->unresponsiveSince = self::now();
-        $this->saveState();
     }
 
     /**
@@ -245,7 +222,6 @@ final class Connection
         }
         $seconds = self::now() - $this->unresponsiveSince;
         $deadline = Deadline::in(self::PROBE_MICROSECONDS / 1e6);
-        stream_set_chunk_size($this->stream, self::BUSY); // it also sizes the read buffer
         $this->sendWhileReceiving(PHP_INT_MAX, $deadline);
         try {
             if ($this->unresponsiveSince !== null) {
@@ -253,7 +229,9 @@ final class Connection
             }
         } catch (TransportException $exception) {
             if ($exception->kind === TransportException::TIMED_OUT && ($this->mayHoldLocks() || $seconds <= self::MAX_UNRESPONSIVE_SECONDS)) {
-                throw $this->createUnresponsiveException($seconds);
+                throw new ConnectionException(
+                    "coatcheck at {$this->options->socket}: the daemon has been unresponsive for $seconds s; nothing was sent",
+                );
             }
             $this->close();
         }
@@ -269,7 +247,7 @@ final class Connection
     /** Closes the connection without sending anything. */
     public function close(): void
     {
-        if ($this->ownsStream()) {
+        if ($this->ownsStream() && function_exists('stream_socket_shutdown')) {
             // Child processes inherit the descriptor, so fclose() alone may not end the connection.
             @stream_socket_shutdown($this->stream, STREAM_SHUT_RDWR);
         }
@@ -282,7 +260,6 @@ final class Connection
         $this->outstanding = 0;
         $this->unresponsiveSince = null;
         $this->hasUnsolicitedData = false;
-        $this->isEstablished = false;
         $this->maxFrame = null;
         $this->writeBuffer = '';
         $this->sessionTokens = [];
@@ -309,7 +286,6 @@ final class Connection
      */
     public function flush(int $maxFrameBytes, Deadline $deadline): int
     {
-        stream_set_chunk_size($this->stream, self::BUSY);
         if (!$this->isHooked && strlen($this->writeBuffer) <= self::WRITE_CHUNK_BYTES) {
             $this->applyDeadline($deadline);
             $sent = (int) @fwrite($this->stream, $this->writeBuffer);
@@ -320,7 +296,7 @@ final class Connection
         return strlen($this->writeBuffer);
     }
 
-    /** Sends as much of the output as the kernel accepts immediately, and saves the state. */
+    /** Sends as much of the output as the kernel accepts immediately. */
     public function flushWithoutBlocking(): void
     {
         if ($this->writeBuffer !== '' && $this->ownsStream()) {
@@ -329,56 +305,32 @@ final class Connection
             $this->writeBuffer = substr($this->writeBuffer, $sent);
             stream_set_blocking($this->stream, true);
         }
-        $this->saveState();
     }
 
     /**
-     * In a web server the connection can outlive the PHP request: it is persistent, or a child
-     * process has inherited it. Call this before acquiring a lock, while there is still memory.
+     * Ensures that the bound locks are released at the end of a web request, even if a child process
+     * has inherited the stream. Call this before acquiring a lock, while there is still memory.
      */
-    public function releaseLocksAfterShutdown(): void
+    public function closeAfterShutdown(): void
     {
-        if ($this->shutdownHook !== null || PHP_SAPI === 'cli' || !PostShutdownHook::isSupported()) {
+        if (PHP_SAPI === 'cli' || !PostShutdownHook::isSupported()) {
             return;
         }
         $connection = \WeakReference::create($this);
-        $this->shutdownHook = PostShutdownHook::register(static fn () => $connection->get()?->endRequest());
+        $this->shutdownHooks[get_resource_id($this->stream)] ??= PostShutdownHook::register(
+            static fn () => $connection->get()?->endRequest(),
+        );
     }
 
-    /** Releases all bound locks at the end of the PHP request, without waiting for the daemon. */
     private function endRequest(): void
     {
         $this->liveness->reset();
-        if (!$this->mayHoldLocks() || !$this->isAlive()) {
-            return;
-        }
-        $this->sessionTokens = [];
-        $this->mayHoldNamedLocks = false;
-        if ($this->outstanding > 0) {
-            // A notification could be stuck behind a partial request or an unread response. The
-            // read side stays open so that the next PHP request can detect recovery.
-            @stream_socket_shutdown($this->stream, STREAM_SHUT_WR);
-            return;
-        }
-        $this->enqueue(self::END_REQUEST);
-        $this->flushWithoutBlocking();
+        $this->close();
     }
 
     private function ownsStream(): bool
     {
         return is_resource($this->stream) && $this->pid === getmypid();
-    }
-
-    /** Stores the state in the stream, for the next PHP request. */
-    private function saveState(): void
-    {
-        if (is_resource($this->stream)) {
-            stream_set_chunk_size($this->stream, match (true) {
-                $this->unresponsiveSince !== null => self::UNRESPONSIVE + $this->unresponsiveSince,
-                $this->outstanding > 0 || $this->writeBuffer !== '' || !$this->isEstablished => self::BUSY,
-                default => self::READY,
-            });
-        }
     }
 
     /**
@@ -438,7 +390,7 @@ final class Connection
                 return;
             }
         } while (!$deadline->hasExpired());
-        throw TransportException::timedOut($this->isEstablished);
+        throw TransportException::timedOut($this->isEstablished());
     }
 
     /** @throws ConnectionException in the child, if a handler forks */
@@ -474,7 +426,7 @@ final class Connection
             throw TransportException::timedOut();
         }
         if (!$this->read($remaining)) {
-            throw TransportException::timedOut($this->isEstablished);
+            throw TransportException::timedOut($this->isEstablished());
         }
     }
 
@@ -589,76 +541,14 @@ final class Connection
         });
     }
 
-    /**
-     * @return resource|null
-     */
-    private function tryToConnect(?int &$errno, ?string &$errorMessage)
-    {
-        $flags = STREAM_CLIENT_CONNECT | ($this->mayPersist ? STREAM_CLIENT_PERSISTENT : 0);
-        $stream = @stream_socket_client(
-            'unix://' . $this->options->socket,
-            $errno,
-            $errorMessage,
-            $this->options->connectTimeoutSeconds,
-            $flags,
-        );
-        return $stream === false ? null : $stream;
-    }
-
-    /**
-     * @param resource $stream
-     */
+    /** @param resource $stream */
     private function adoptStream($stream): void
     {
-        $state = stream_set_chunk_size($stream, self::BUSY);
-        if ($state >= self::UNRESPONSIVE) {
-            $this->probeUnresponsiveStream($stream, $state);
-        }
-        if ($state >= self::BUSY) {
-            @stream_socket_shutdown($stream, STREAM_SHUT_RDWR);
-            fclose($stream);
-            $this->open();
-            return;
-        }
-        stream_set_chunk_size($stream, self::READY);
-        stream_set_blocking($stream, true);
+        stream_set_chunk_size($stream, self::READ_BYTES);
         $this->stream = $stream;
         $this->isHooked = Coroutine::isHooked($stream);
         $this->pid = (int) getmypid();
         $this->wasConnected = true;
-        $this->mayPersist = false;
-        $this->isEstablished = $state === self::READY;
-        if ($this->isEstablished) { // releases locks that an earlier PHP request left behind
-            $this->enqueue(self::END_REQUEST);
-        }
-    }
-
-    /**
-     * @param resource $stream
-     *
-     * @throws ConnectionException if the daemon is still unresponsive
-     */
-    private function probeUnresponsiveStream($stream, int $state): void
-    {
-        $seconds = self::now() - ($state - self::UNRESPONSIVE);
-        $read = [$stream];
-        $none = null;
-        if (
-            $seconds > self::MAX_UNRESPONSIVE_SECONDS
-            || @stream_select($read, $none, $none, 0, self::PROBE_MICROSECONDS) !== 0
-        ) {
-            return;
-        }
-        stream_set_chunk_size($stream, $state);
-        throw $this->createUnresponsiveException($seconds);
-    }
-
-    private function createUnresponsiveException(int $seconds): ConnectionException
-    {
-        return new ConnectionException(
-            "coatcheck at {$this->options->socket}: the daemon has been unresponsive "
-                . "for $seconds s; nothing was sent"
-        );
     }
 
     private static function now(): int

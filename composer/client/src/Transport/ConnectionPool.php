@@ -27,7 +27,7 @@ final class ConnectionPool
 
     public readonly Liveness $liveness;
 
-    /** @var non-empty-list<Connection> for code that cannot yield; only the first may be persistent */
+    /** @var non-empty-list<Connection> for code that cannot yield */
     private array $blocking;
 
     /** @var array<int, Connection> for coroutines that can, by object ID */
@@ -39,7 +39,7 @@ final class ConnectionPool
     public function __construct(private readonly ConnectOptions $options)
     {
         $this->liveness = new Liveness($options);
-        $this->blocking = [new Connection($options, $this->liveness, $options->isPersistent)];
+        $this->blocking = [new Connection($options, $this->liveness)];
     }
 
     /**
@@ -142,7 +142,7 @@ final class ConnectionPool
                 return $connection;
             }
         }
-        return $this->blocking[] = new Connection($this->options, $this->liveness, isPersistent: false);
+        return $this->blocking[] = new Connection($this->options, $this->liveness);
     }
 
     /** A wait never takes the last open connection: the holder needs one even if no more can be opened. */
@@ -162,7 +162,7 @@ final class ConnectionPool
                 return $connection;
             }
         }
-        return $closed ?? new Connection($this->options, $this->liveness, isPersistent: false, mayYield: true);
+        return $closed ?? new Connection($this->options, $this->liveness, mayYield: true);
     }
 
     private function closeSurplusConnections(): void

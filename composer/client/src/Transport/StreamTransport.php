@@ -15,23 +15,24 @@ use Coatcheck\InvalidArgumentException;
  *   and its locks survive, and late responses are discarded by ID.
  * - A connection carries one batch at a time. Coroutines and signal handlers get further ones.
  * - After a disconnect, a batch is retried once if it is idempotent or was never sent.
- * - Bound locks are released at the end of the PHP request, even on a persistent connection.
+ * - The clients of a web request share their connections, which close when it ends.
  */
 final class StreamTransport implements TransportInterface
 {
     private const PROTOCOL_VERSION = 1;
     private const CLIENT = 'coatcheck-client/0.1.0'; // the version is generated
 
-    /** @var array<string, ConnectionPool> the persistent pools of this PHP request, by socket */
-    private static array $persistentPools = [];
+    /** @var array<string, ConnectionPool> the pools of this web request, by socket */
+    private static array $sharedPools = [];
 
     private readonly ConnectionPool $pool;
 
     public function __construct(private readonly ConnectOptions $options)
     {
-        $this->pool = $options->isPersistent
-            ? self::$persistentPools[$options->socket] ??= new ConnectionPool($options)
-            : new ConnectionPool($options);
+        // A command may run for days, so there a connection closes with its client.
+        $this->pool = in_array(PHP_SAPI, ['cli', 'phpdbg', 'embed'], true)
+            ? new ConnectionPool($options)
+            : self::$sharedPools[$options->socket] ??= new ConnectionPool($options);
     }
 
     public function call(string $method, array $params = []): mixed

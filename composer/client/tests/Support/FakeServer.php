@@ -4,6 +4,7 @@ declare(strict_types=1);
 
 namespace Coatcheck\Client\Tests\Support;
 
+use Coatcheck\Client\Codec\Decoder;
 use Coatcheck\Client\Codec\Encoder;
 
 /**
@@ -48,14 +49,15 @@ final class FakeServer
     }
 
     /**
-     * Reads the next request and returns its ID.
+     * Reads the next request and returns its ID, or 0 for a notification.
      *
      * @param resource $connection
      */
     public static function readId($connection): int
     {
         $length = unpack('N', self::readExactly($connection, 4))[1];
-        return unpack('N', substr(self::readExactly($connection, $length), 3, 4))[1];
+        [$type, $id] = (new Decoder())->decode(self::readExactly($connection, $length));
+        return $type === 0 ? $id : 0;
     }
 
     /**

@@ -99,7 +99,7 @@ abstract class LaravelTestCase extends TestCase
     /** Returns a separate connection for inspecting what the application stored. */
     protected function client(): Client
     {
-        return Client::connect(Daemon::sharedSocket(), ['persistent' => false, 'transport' => 'stream']);
+        return Client::connect(Daemon::sharedSocket(), ['transport' => 'stream']);
     }
 
     protected function values(): \Coatcheck\Client\Bucket

@@ -6,16 +6,14 @@ namespace Coatcheck\Client\Tests;
 
 use Coatcheck\Client\Client;
 use Coatcheck\Client\Tests\Support\Daemon;
-use Coatcheck\Client\Tests\Support\Latency;
 use Coatcheck\Client\Tests\Support\FakeServer;
 use Coatcheck\Client\Tests\Support\WebServer;
-use Coatcheck\TimeoutException;
 use PHPUnit\Framework\TestCase;
 
 /**
- * Tests connection reuse across the requests of one PHP worker.
+ * Tests the stream transport across the requests of one PHP worker.
  */
-final class PersistentConnectionTest extends TestCase
+final class WebRequestTest extends TestCase
 {
     private Daemon $daemon;
     private WebServer $server;
@@ -33,31 +31,27 @@ final class PersistentConnectionTest extends TestCase
         unset($this->daemon, $this->server); // PHPUnit retains test instances until the run ends
     }
 
-    public function testOneConnectionServesManyRequests(): void
+    public function testConnectionEndsWithRequest(): void
     {
         $this->client->ping();
-        foreach (range(1, 5) as $ignored) {
-            self::assertSame('2', $this->server->get('request.php', ['do' => 'connections']));
-        }
-        // A non-persistent client opens an extra connection, which closes with the request.
-        self::assertSame('3', $this->server->get('request.php', ['do' => 'connections', 'persistent' => '0']));
-        $this->awaitConnections(2);
+        self::assertSame('2', $this->server->get('request.php', ['do' => 'connections']));
+        Daemon::eventually('the connection is closed', fn () => $this->client->status()['connections'] === 1);
     }
 
     public function testLeakedLockIsReleasedEvenAfterFatalError(): void
     {
-        foreach (['leak lock' => 'null', 'leak lock and crash' => 'Allowed memory size'] as $do => $response) {
-            $request = ['do' => $do, 'lock' => 'leaked'];
+        $responses = ['leak lock' => 'null', 'leak lock and crash' => 'Allowed memory size', 'leak lock to child' => 'null'];
+        foreach ($responses as $do => $response) {
+            $request = ['do' => $do, 'lock' => 'leaked', 'daemon' => $this->daemon->pid()];
             self::assertStringContainsString($response, $this->server->get('request.php', $request));
             Daemon::eventually('the lock is free', fn () => $this->client->lockInfo('leaked') === null);
         }
     }
 
-    public function testNextRequestReleasesLockLeakedDuringShutdown(): void
+    public function testLockLeakedDuringShutdownIsReleased(): void
     {
         self::assertStringEndsWith('true', $this->server->get('request.php', ['do' => 'hold in a late shutdown function', 'lock' => 'late']));
-        $this->server->get('request.php', ['do' => 'connections']);
-        self::assertNull($this->client->lockInfo('late'));
+        Daemon::eventually('the lock is free', fn () => $this->client->lockInfo('late') === null);
     }
 
     public function testRequestThatEndsAfterATimeoutReleasesItsLocks(): void
@@ -72,7 +66,7 @@ final class PersistentConnectionTest extends TestCase
 
     public function testClientsShareConnectionWithinRequest(): void
     {
-        self::assertSame('true', $this->server->get('request.php', ['do' => 'two clients', 'lock' => 'shared']));
+        self::assertSame('[1,1]', $this->server->get('request.php', ['do' => 'two clients']));
     }
 
     public function testUnreadResponseDoesNotReachNextRequest(): void
@@ -95,24 +89,23 @@ final class PersistentConnectionTest extends TestCase
         self::assertSame('"mine"', $server->get('request.php', ['do' => 'get', 'key' => 'mine']));
     }
 
-    public function testLargeValueOnReusedConnection(): void
+    public function testLargeValueInFirstBatch(): void
     {
         self::assertSame('"0 true"', $this->server->get('request.php', ['do' => 'large']));
         self::assertSame('"500000 true"', $this->server->get('request.php', ['do' => 'large']));
     }
 
-    public function testRequestsFailFastAfterTimeout(): void
+    public function testRequestWaitsForOneTimeout(): void
     {
-        $send = fn () => $this->server->get('request.php', ['do' => 'get', 'key' => 'key', 'timeout' => '1']);
         $this->client->set('key', 'v');
-        self::assertSame('"v"', $send());
         $this->daemon->pause();
-        self::assertStringContainsString('no response within the timeout', $send());
-        $seconds = Latency::measureMedian(static fn () => self::assertStringContainsString('nothing was sent', $send()));
-        self::assertLessThan(0.5, $seconds, 'requests must fail within half the timeout');
+        foreach (range(1, 2) as $ignored) {
+            $errors = json_decode($this->server->get('request.php', ['do' => 'get twice', 'timeout' => '0.5']));
+            self::assertStringContainsString('no response within the timeout', $errors[0]);
+            self::assertStringContainsString('nothing was sent', $errors[1]);
+        }
         $this->daemon->resume();
-        Daemon::eventually('the worker recovers', static fn () => $send() === '"v"');
-        $this->awaitConnections(2);
+        self::assertSame('"v"', $this->server->get('request.php', ['do' => 'get', 'key' => 'key']));
     }
 
     public function testReconnectsAfterDaemonRestart(): void
@@ -122,14 +115,6 @@ final class PersistentConnectionTest extends TestCase
         $this->daemon->stop();
         $this->daemon->restart();
         self::assertSame('null', $this->server->get('request.php', ['do' => 'get', 'key' => 'key']));
-        $this->awaitConnections(1);
-    }
-
-    /** The daemon still counts a closed connection until it notices the close. */
-    private function awaitConnections(int $count): void
-    {
-        $connections = fn () => $this->server->get('request.php', ['do' => 'connections']);
-        Daemon::eventually("$count connections are left", static fn () => $connections() === (string) $count);
     }
 
     private static function startWebServer(string $socket): WebServer

@@ -117,8 +117,11 @@ func startDeployment(t *testing.T, cfg deploymentConfig, cluster *harness.Cluste
 		ini: []string{"opcache.file_update_protection=0", "opcache.validate_timestamps=0"},
 		env: map[string]string{
 			"SESSION_DRIVER": string(cfg.handler), "SHOP_SESSIONS": string(cfg.handler),
-			"REDIS_SOCKET": redisSocket, "COATCHECK_SESSION_PREFIX": "shop",
+			"COATCHECK_SESSION_PREFIX": "shop",
 		},
+	}
+	if cfg.handler == redisHandler {
+		template.env["REDIS_SOCKET"] = redisSocket
 	}
 	if cfg.app.isPlainPHP() {
 		template.app = "php"

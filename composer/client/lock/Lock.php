@@ -6,6 +6,7 @@ namespace Coatcheck;
 
 use Coatcheck\Client\ClientInterface;
 use Coatcheck\Client\ExceptionFactory;
+use Coatcheck\Client\Process;
 use Coatcheck\Client\Token;
 
 /**
@@ -165,7 +166,7 @@ final class Lock implements LockInterface
             throw new \LogicException("Lock \"$this->name\" is already held by this object");
         }
         $this->state = self::FREE;
-        $this->pid = (int) getmypid(); // before the request, during which a signal handler may fork
+        $this->pid = Process::id(); // before the request, during which a signal handler may fork
         $token = Token::random();
         try {
             $grant = $this->client->acquireLock(
@@ -204,7 +205,7 @@ final class Lock implements LockInterface
 
     private function state(): string
     {
-        return $this->pid === getmypid() ? $this->state : self::FREE;
+        return $this->pid === Process::id() ? $this->state : self::FREE;
     }
 
     private function releaseQuietly(): void

@@ -15,7 +15,7 @@ final class IniSettings
     public static function get(string $name): ?string
     {
         $value = ini_get("coatcheck.$name");
-        if ($value === false) {
+        if ($value === false && function_exists('get_cfg_var')) {
             // Without the extension, the directive is not registered and only php.ini can set it.
             $value = get_cfg_var("coatcheck.$name");
         }

@@ -60,7 +60,7 @@ final class ManagedSession
         private readonly SessionOptions $options,
         private readonly ?string $format = null,
     ) {
-        $this->pid = (int) getmypid();
+        $this->pid = Process::id();
         $this->isSuccessor = RequestContext::$hasReadSession;
     }
 
@@ -155,7 +155,7 @@ final class ManagedSession
     /** False in a process forked from the one that opened the session. */
     public function isOwnedByProcess(): bool
     {
-        return $this->pid === getmypid();
+        return $this->pid === Process::id();
     }
 
     /** Reports whether $data is equivalent to the data that was last read or written. */

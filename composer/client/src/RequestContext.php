@@ -108,8 +108,12 @@ final class RequestContext
      */
     public static function isDecodingAborted(): bool
     {
+        if (!function_exists('debug_backtrace')) {
+            return false; // the session is destroyed, as with the files handler
+        }
         $calls = debug_backtrace(DEBUG_BACKTRACE_IGNORE_ARGS);
         $outermost = end($calls);
-        return $outermost['function'] === 'destroy' && !isset($outermost['file']);
+        $isHandler = is_a($outermost['class'] ?? '', \SessionHandlerInterface::class, true);
+        return $isHandler && $outermost['function'] === 'destroy' && !isset($outermost['file']);
     }
 }

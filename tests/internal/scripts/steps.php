@@ -4,9 +4,15 @@
 
 declare(strict_types=1);
 
+$call = 'coatcheck_call';
 if (isset($_GET['packages'])) {
     require $_GET['packages'] . '/tests/compat/packages/bootstrap.php';
     $handler = Coatcheck\Session\register(['transport' => 'stream']);
+    $call = Coatcheck\Client\Client::connect(options: ['transport' => 'stream'])->call(...);
+}
+
+if (isset($_GET['throw_on_warning'])) { // as Magento does
+    set_error_handler(static fn (int $level, string $message) => throw new ErrorException($message, severity: $level));
 }
 
 ini_set('coatcheck.label_key', 'user');
@@ -20,10 +26,18 @@ foreach (array_filter(explode(',', $_GET['do'])) as $step) {
         'move' => session_regenerate_id(true),
         'copy' => session_regenerate_id(false),
         'destroy' => session_destroy(),
+        'destroy_at_shutdown' => register_shutdown_function([new class {
+            public function destroy(): void
+            {
+                session_destroy();
+            }
+        }, 'destroy']),
+        'grow' => [ini_set('memory_limit', '16M'), $_SESSION['large'] = str_repeat('x', (int) $key << 20)],
         'abort' => session_abort(),
         'reopen' => session_write_close() && session_start(),
         'pause' => pause(),
         'spawn' => exec('tail -f --pid=' . (int) $key . ' /dev/null >/dev/null 2>&1 &'), // outlives the worker
+        'leak_lock' => $call('lock.acquire', ['name' => $key, 'token' => 'leaked', 'bound' => true]),
         'unregister' => array_map(spl_autoload_unregister(...), spl_autoload_functions()),
         'exhaust' => (static function (int $size): never {
             ini_set('memory_limit', '16M');

@@ -3,8 +3,12 @@ package php
 import (
 	"fmt"
 	"os"
+	"strings"
 	"syscall"
 	"testing"
+
+	"github.com/coatcheck/coatcheck/tests/internal/harness"
+	"github.com/coatcheck/coatcheck/tools/dev/check"
 )
 
 // PHP's final write must not depend on anything that the script can exhaust or disable.
@@ -30,9 +34,8 @@ func TestShutdown_ReconnectLeavesWorkerUsable(t *testing.T) {
 	})
 }
 
-// PHP may crash when it reuses a persistent stream that was opened after its streams had shut down.
 // The extension disconnects too, so that its next request gets a new liveness byte.
-func TestShutdown_ReconnectIsNotPersistent(t *testing.T) {
+func TestShutdown_ClosesConnectionOpenedForFinalWrite(t *testing.T) {
 	forEachHandler(t, siteConfig{workers: 1, daemon: dataSetting}, func(_ *testing.T, s scriptedSite) {
 		v := s.login()
 		request := s.start(v, "set:a:1,pause,exit")
@@ -43,16 +46,82 @@ func TestShutdown_ReconnectIsNotPersistent(t *testing.T) {
 	})
 }
 
+func TestShutdown_CallbackNamedDestroyLogsOut(t *testing.T) {
+	forFilesAndEachHandler(t, siteConfig{}, checkLogoutAtShutdown)
+}
+
+func checkLogoutAtShutdown(t *testing.T, s scriptedSite) {
+	v := s.login()
+	s.run(v, "destroy_at_shutdown,exit").MustBeOK(t)
+	require(t, s.countKeys(v) == 0, "the visitor is still logged in")
+}
+
+func TestShutdown_FinalWriteAboveMemoryLimitUnlocks(t *testing.T) {
+	forFilesAndEachHandler(t, siteConfig{workers: 1}, checkFinalWriteAboveMemoryLimit)
+}
+
+// The sizes exhaust the memory at different points between serialization and the socket.
+func checkFinalWriteAboveMemoryLimit(t *testing.T, s scriptedSite) {
+	for _, sizeMiB := range []int{4, 6, 9} {
+		v := s.login()
+		s.run(v, fmt.Sprintf("grow:%d,exit", sizeMiB))
+		s.awaitStatus("locks", 0)
+		require(t, s.countKeys(v) > 0, "%d MiB: the session is lost", sizeMiB)
+	}
+}
+
+// The child inherits a connection that is newer than the request's first lock.
+func TestShutdown_ChildDoesNotKeepLockAfterReconnect(t *testing.T) {
+	forEachHandler(t, leaseConfig(longLease, dataSetting), func(t *testing.T, s scriptedSite) {
+		request := s.start(s.login(), fmt.Sprintf("pause,reopen,leak_lock:report,spawn:%d,exit", os.Getpid()))
+		s.Restart()
+		request.finish().MustBeOK(t)
+		s.awaitStatus("locks", 0)
+	})
+}
+
+// The request gives up waiting, and closes its connection before the daemon reads the write.
+func TestShutdown_WriteToSuspendedDaemonIsApplied(t *testing.T) {
+	forEachHandler(t, siteConfig{workers: 1}, func(t *testing.T, s scriptedSite) {
+		v := s.login()
+		request := s.start(v, "set:a:1,pause,exit", "ini[coatcheck.timeout_ms]=1000", noLockWait)
+		harness.Must(t, syscall.Kill(s.PID(), syscall.SIGSTOP))
+		response := request.finish()
+		harness.Must(t, syscall.Kill(s.PID(), syscall.SIGCONT))
+		response.MustWarn(t, "outcome unknown")
+		require(t, s.countKeys(v) == 2, "the write is lost")
+	})
+}
+
+// optionalFunctions are those that a host may list in disable_functions.
+var optionalFunctions = []string{
+	"debug_backtrace", "error_log", "get_cfg_var", "getmypid", "posix_getpid", "stream_select", "stream_socket_recvfrom",
+	"stream_socket_shutdown", "stream_wrapper_register",
+}
+
 func TestPackage_WorksWithoutOptionalFunctions(t *testing.T) {
-	for _, function := range []string{"stream_select", "stream_socket_recvfrom", "stream_socket_shutdown", "stream_wrapper_register"} {
+	for _, function := range optionalFunctions {
 		t.Run(function, func(t *testing.T) {
-			forEachHandler(t, siteConfig{workers: 1, ini: []string{"disable_functions=" + function}}, func(t *testing.T, s scriptedSite) {
-				v := s.login()
-				s.run(v, "set:a:1,exit").MustBeOK(t)
-				s.assertStored(v, `{"a":"1","user":"eve"}`)
-			})
+			check.Slow(t)
+			forEachHandler(t, disableFunctions(function), checkSessionLifecycle)
 		})
 	}
+	t.Run("all", func(t *testing.T) {
+		forFilesAndEachHandler(t, disableFunctions(optionalFunctions...), checkSessionLifecycle)
+	})
+}
+
+func disableFunctions(names ...string) siteConfig {
+	return siteConfig{workers: 1, ini: []string{"disable_functions=" + strings.Join(names, ",")}}
+}
+
+func checkSessionLifecycle(t *testing.T, s scriptedSite) {
+	v := s.login()
+	s.run(v, "set:a:1,exit").MustBeOK(t)
+	v = s.successor(s.run(v, "move").MustBeOK(t))
+	require(t, s.countKeys(v) == 2, "the session is incomplete")
+	s.run(v, "destroy").MustBeOK(t)
+	require(t, s.countKeys(v) == 0, "the visitor is still logged in")
 }
 
 // The child inherits every descriptor of the pure PHP client.

@@ -4,6 +4,8 @@ declare(strict_types=1);
 
 namespace Coatcheck\Client\Testing;
 
+use Coatcheck\Client\Process;
+
 /**
  * One grant of a fake lock.
  *
@@ -30,7 +32,7 @@ final class Holder
     public function describe(int $nowMs): array
     {
         return [
-            'pid' => getmypid(),
+            'pid' => Process::id(),
             'sapi' => PHP_SAPI,
             'route' => $this->route,
             'held_ms' => $nowMs - $this->acquiredAtMs,

@@ -6,6 +6,7 @@ namespace Coatcheck\Client\Transport;
 
 use Coatcheck\Client\ConnectOptions;
 use Coatcheck\Client\ExceptionFactory;
+use Coatcheck\Client\Process;
 use Coatcheck\ConnectionException;
 
 /**
@@ -330,7 +331,7 @@ final class Connection
 
     private function ownsStream(): bool
     {
-        return is_resource($this->stream) && $this->pid === getmypid();
+        return is_resource($this->stream) && $this->pid === Process::id();
     }
 
     /**
@@ -405,7 +406,7 @@ final class Connection
         } finally {
             $this->isSuspended = false;
         }
-        if ($this->pid !== getmypid()) {
+        if ($this->pid !== Process::id()) {
             throw ExceptionFactory::create(
                 ConnectionException::class,
                 "coatcheck at {$this->options->socket}: a signal handler forked; the request belongs to the parent process",
@@ -547,7 +548,7 @@ final class Connection
         stream_set_chunk_size($stream, self::READ_BYTES);
         $this->stream = $stream;
         $this->isHooked = Coroutine::isHooked($stream);
-        $this->pid = (int) getmypid();
+        $this->pid = Process::id();
         $this->wasConnected = true;
     }
 

@@ -7,6 +7,7 @@ namespace Coatcheck\Client\Transport;
 use Coatcheck\Client\Codec\Decoder;
 use Coatcheck\Client\Codec\MalformedMessageException;
 use Coatcheck\Client\ConnectOptions;
+use Coatcheck\Client\Process;
 use Coatcheck\Exception as CoatcheckException;
 use Coatcheck\OutcomeUnknownException;
 
@@ -239,9 +240,9 @@ final class Liveness
     /** A forked child holds none of its parent's locks. */
     private function resetAfterFork(): void
     {
-        if ($this->pid !== getmypid()) {
+        if ($this->pid !== Process::id()) {
             $this->reset();
-            $this->pid = (int) getmypid();
+            $this->pid = Process::id();
         }
     }
 
@@ -249,7 +250,7 @@ final class Liveness
     public function reset(): void
     {
         // Closing is not enough, because child processes inherit the socket.
-        if (is_resource($this->stream) && $this->pid === getmypid()) {
+        if (is_resource($this->stream) && $this->pid === Process::id()) {
             @fread($this->stream, self::MAX_RESPONSE_BYTES);
         }
         $this->stream = null;

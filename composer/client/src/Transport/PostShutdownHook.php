@@ -5,9 +5,9 @@ declare(strict_types=1);
 namespace Coatcheck\Client\Transport;
 
 /**
- * Runs a callback after shutdown functions, destructors and PHP's final session write, even if one
- * of them causes a fatal error. The only code that PHP runs that late is the wrapper of a stream
- * that is still open.
+ * Runs a callback after shutdown functions, destructors and PHP's final session write, even after a
+ * fatal error. The only code that PHP runs that late is the wrapper of a stream that is still open.
+ * It runs none if a session handler exhausts the memory in the final write.
  *
  * PHP closes the newest streams first, so the callback can use those that predate register(). It
  * cannot autoload classes.

@@ -5,6 +5,7 @@ declare(strict_types=1);
 namespace Coatcheck\Client\Transport;
 
 use Coatcheck\Client\ConnectOptions;
+use Coatcheck\Client\Process;
 use Coatcheck\Exception as CoatcheckException;
 use Coatcheck\InvalidArgumentException;
 
@@ -74,7 +75,7 @@ final class StreamTransport implements TransportInterface
         return RequestBatch::encodeRequest($id, 'hello', $params + [
             'version' => self::PROTOCOL_VERSION,
             'client' => self::CLIENT,
-            'pid' => getmypid(),
+            'pid' => Process::id(),
             'sapi' => PHP_SAPI,
         ]);
     }

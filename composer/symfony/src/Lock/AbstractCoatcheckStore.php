@@ -6,6 +6,7 @@ namespace Coatcheck\Symfony\Lock;
 
 use Coatcheck\BusyException;
 use Coatcheck\Client\ClientInterface;
+use Coatcheck\Client\Process;
 use Coatcheck\Client\Token;
 use Coatcheck\Exception as CoatcheckException;
 use Coatcheck\InvalidArgumentException;
@@ -120,7 +121,7 @@ abstract class AbstractCoatcheckStore implements BlockingStoreInterface, Blockin
             }
             throw $e;
         }
-        $this->ownerPids[$key] = getmypid();
+        $this->ownerPids[$key] = Process::id();
         unset($this->released[$key]);
         return $elapsed;
     }
@@ -229,7 +230,7 @@ abstract class AbstractCoatcheckStore implements BlockingStoreInterface, Blockin
     /** Returns the key's token, or null if the key is new or was inherited through fork(). */
     private function getToken(Key $key): ?string
     {
-        if (isset($this->ownerPids[$key]) && $this->ownerPids[$key] !== getmypid()) {
+        if (isset($this->ownerPids[$key]) && $this->ownerPids[$key] !== Process::id()) {
             $this->clearToken($key);
         }
         return $key->hasState(static::class) ? $key->getState(static::class) : null;

@@ -30,11 +30,12 @@ var_dump(read_session($daemon->socket, 'overrun'), $daemon->countLocks());
 
 // A stale write cannot resurrect a destroyed session, with or without locking. The ID is reusable.
 ini_set('coatcheck.lock_failure', 'unlocked');
+ini_set('error_log', '/dev/null');
 foreach (['On', 'Off'] as $locking) {
     ini_set('coatcheck.session_locking', $locking);
     $slow = new Worker('start_session("doomed"); $_SESSION["by"] = "slow"; send_line("read"); pause(); session_write_close();');
     $slow->readLine();
-    @start_session('doomed');
+    start_session('doomed');
     var_dump(session_destroy());
     $slow->resume();
     echo $slow->wait();

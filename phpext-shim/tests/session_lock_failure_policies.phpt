@@ -6,6 +6,7 @@ require __DIR__ . '/support.inc';
 $daemon = new Daemon();
 use_coatcheck_sessions();
 ini_set('coatcheck.lock_wait', '0.2');
+ini_set('error_log', $error_log = temp_dir() . '/error.log');
 foreach (['unlocked', 'readonly', 'fail'] as $id) {
     start_session($id);
     $_SESSION['n'] = 1;
@@ -21,14 +22,11 @@ foreach (['unlocked', 'readonly', 'fail'] as $id) {
     $holder->resume();
     echo $holder->wait(), read_session($daemon->socket, $id), ' ', $daemon->countLocks(), " locks\n";
 }
+readfile($error_log);
 ?>
 --EXPECTF--
-
-Warning: session_start(): coatcheck at %s: timed out after %f s waiting for session %x: pid %d (cli, %sworker-1.php) has held the lock for %f s; continuing without the lock; the write will fail on conflict (coatcheck.lock_failure=unlocked) in %s on line %d
 [true,{"n":1}]
 n|i:2; n|i:9; 0 locks
-
-Warning: session_start(): coatcheck at %s: timed out after %f s waiting for session %x: pid %d (cli, %sworker-2.php) has held the lock for %f s; continuing read-only; changes will be discarded (coatcheck.lock_failure=readonly) in %s on line %d
 [true,{"n":1}]
 
 Warning: session_write_close(): coatcheck at %s: failed to write session %x: another request holds the lock; changes were discarded (coatcheck.lock_failure=readonly) in %s on line %d
@@ -41,3 +39,5 @@ Warning: session_start(): coatcheck at %s: timed out after %f s waiting for sess
 Warning: session_start(): Failed to read session data: coatcheck (path: ) in %s on line %d
 [false,[]]
 n|i:1; n|i:9; 0 locks
+[%s] coatcheck at %s: timed out after %f s waiting for session %x: pid %d (cli, %sworker-1.php) has held the lock for %f s; continuing without the lock; the write will fail on conflict (coatcheck.lock_failure=unlocked)
+[%s] coatcheck at %s: timed out after %f s waiting for session %x: pid %d (cli, %sworker-2.php) has held the lock for %f s; continuing read-only; changes will be discarded (coatcheck.lock_failure=readonly)

@@ -11,21 +11,21 @@ $fake = new FakeDaemon(<<<'PHP'
     }
     PHP);
 use_coatcheck_sessions();
+ini_set('error_log', $error_log = temp_dir() . '/error.log');
 foreach (['unlocked', 'readonly', 'fail'] as $policy) {
     ini_set('coatcheck.lock_failure', $policy);
     var_dump(start_session('free'));
     session_abort();
 }
+readfile($error_log);
 ?>
 --EXPECTF--
-
-Warning: session_start(): coatcheck at %s: timed out after 0.0 s waiting for session %x: other requests are ahead in the lock queue; continuing without the lock; the write will fail on conflict (coatcheck.lock_failure=unlocked) in %s on line %d
 bool(true)
-
-Warning: session_start(): coatcheck at %s: timed out after 0.0 s waiting for session %x: other requests are ahead in the lock queue; continuing read-only; changes will be discarded (coatcheck.lock_failure=readonly) in %s on line %d
 bool(true)
 
 Warning: session_start(): coatcheck at %s: timed out after 0.0 s waiting for session %x: other requests are ahead in the lock queue; the session was not started (coatcheck.lock_failure=fail) in %s on line %d
 
 Warning: session_start(): Failed to read session data: coatcheck (path: ) in %s on line %d
 bool(false)
+[%s] coatcheck at %s: timed out after 0.0 s waiting for session %x: other requests are ahead in the lock queue; continuing without the lock; the write will fail on conflict (coatcheck.lock_failure=unlocked)
+[%s] coatcheck at %s: timed out after 0.0 s waiting for session %x: other requests are ahead in the lock queue; continuing read-only; changes will be discarded (coatcheck.lock_failure=readonly)

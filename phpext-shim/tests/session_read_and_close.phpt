@@ -31,8 +31,8 @@ foreach (['On', 'writers', 'merge'] as $locking) {
 }
 ini_set('coatcheck.session_locking', 'On');
 ini_set('coatcheck.lock_failure', 'unlocked');
-error_clear_last();
-var_dump(@start_session('read', ['read_and_close' => true]), str_contains(error_get_last()['message'], 'timed out'));
+ini_set('error_log', $error_log = temp_dir() . '/error.log');
+var_dump(start_session('read', ['read_and_close' => true]), str_contains(file_get_contents($error_log), 'timed out'));
 
 // PHP converts the option to an integer, so this session stays open and needs its lock. PHP 8.5
 // rejects fractions.

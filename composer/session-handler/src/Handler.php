@@ -110,7 +110,7 @@ final class Handler implements
         }
         if ($this->session->lacksLock()) {
             $policy = $this->settings->session->lockFailure;
-            Warnings::raiseLockTimeout($this->settings->socket, $id, $opened->waitedSeconds, $opened->holder, $policy);
+            Warnings::reportLockTimeout($this->settings->socket, $id, $opened->waitedSeconds, $opened->holder, $policy);
         }
         if (filter_var(ini_get('session.use_strict_mode'), FILTER_VALIDATE_BOOL)) {
             $this->session->reserveId(); // or the next request would get yet another cookie

@@ -5,6 +5,7 @@ declare(strict_types=1);
 namespace Coatcheck\Session;
 
 use Coatcheck\BusyException;
+use Coatcheck\Client\Process;
 use Coatcheck\Client\SessionHandle;
 use Coatcheck\ConnectionException;
 use Coatcheck\Exception as CoatcheckException;
@@ -39,7 +40,7 @@ final class Warnings
 
     public static function raiseForSession(string $socket, string $id, string $summary, string $cause): void
     {
-        self::raise("coatcheck at $socket: $summary session " . SessionHandle::of($id) . ": $cause");
+        self::raise(self::format($socket, $id, $summary, $cause));
     }
 
     /** Warns that an operation failed, or that its outcome is unknown. */
@@ -65,9 +66,12 @@ final class Warnings
     }
 
     /**
+     * A request that continues has lost nothing yet, so its warning bypasses the error handler, which
+     * may throw.
+     *
      * @param array<string, mixed>|null $holder
      */
-    public static function raiseLockTimeout(
+    public static function reportLockTimeout(
         string $socket,
         string $id,
         float $waitedSeconds,
@@ -82,16 +86,26 @@ final class Warnings
             ($holder['held_ms'] ?? 0) / 1000,
         );
         $waited = sprintf('timed out after %.1f s waiting for', $waitedSeconds);
-        self::raiseForSession($socket, $id, $waited, "$holderDescription; " . self::CONSEQUENCES[$lockFailure]);
+        $warning = self::format($socket, $id, $waited, "$holderDescription; " . self::CONSEQUENCES[$lockFailure]);
+        if ($lockFailure === 'fail') {
+            self::raise($warning);
+        } else {
+            Process::logError($warning);
+        }
     }
 
     public static function raiseReadFailure(string $socket, string $id, CoatcheckException $exception): void
     {
         if ($exception instanceof BusyException) {
             $details = $exception->getDetails();
-            self::raiseLockTimeout($socket, $id, ($details['waited_ms'] ?? 0) / 1000, $details['holder'] ?? null, 'fail');
+            self::reportLockTimeout($socket, $id, ($details['waited_ms'] ?? 0) / 1000, $details['holder'] ?? null, 'fail');
         } else {
             self::raiseForSession($socket, $id, 'failed to read', self::describeCause($socket, $exception));
         }
+    }
+
+    private static function format(string $socket, string $id, string $summary, string $cause): string
+    {
+        return "coatcheck at $socket: $summary session " . SessionHandle::of($id) . ": $cause";
     }
 }

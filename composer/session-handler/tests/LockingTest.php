@@ -26,7 +26,8 @@ final class LockingTest extends SessionTestCase
     public function testReadAndCloseWaitsForHolder(): void
     {
         $holder = $this->startHolder('shared');
-        self::assertStringContainsString('timed out', $this->request('read', 'shared', [], ['lock_wait' => 0])->body());
+        $impatient = $this->request('read', 'shared', [], ['lock_wait' => 0, 'lock_failure' => 'fail']);
+        self::assertStringContainsString('timed out', $impatient->body());
         $reader = $this->request('read', 'shared');
         Daemon::eventually('the reader is waiting', fn () => ($this->client->heldLocks()[0]['waiters'] ?? 0) === 1);
         $this->resumeHolder();
@@ -99,16 +100,18 @@ final class LockingTest extends SessionTestCase
     {
         $this->request('start', 'contended', ['set' => 'before'])->body();
         $holder = $this->startHolder('contended');
+        $errorLog = $this->barrierPath('error.log');
         $body = $this->request(
             'start',
             'contended',
             ['set' => 'other'],
             ['lock_failure' => $mode, 'lock_wait' => 0.2],
+            ['log_errors' => '1', 'error_log' => $errorLog],
         )->body();
         self::assertMatchesRegularExpression(
             '~coatcheck at \S+: timed out after \d+\.\d s waiting for session e59233bfb8833242: pid \d+ \(cgi-fcgi, \S+/hold\.php\) has held '
                 . 'the lock for \d+\.\d s; ' . $warning . '~',
-            $body,
+            (string) file_get_contents($errorLog),
         );
         self::assertStringContainsString($response, $body);
         self::assertStringContainsString($stored, (string) $this->readStoredData('contended'));

@@ -55,10 +55,14 @@ final class NativeHandlerTest extends SessionTestCase
         $holder = $this->startHolder('contended');
         foreach (['fail', 'readonly', 'unlocked'] as $mode) {
             $options = ['lock_failure' => $mode, 'lock_wait' => '0'];
-            $ours = $this->request('start', 'contended', ['set' => 'x'], $options)->body();
-            $native = $this->requestNative('start', 'contended', ['set' => 'x'], $options)->body();
-            self::assertSame(self::extractWarnings($native), self::extractWarnings($ours));
-            self::assertNotSame([], self::extractWarnings($ours));
+            $warnings = [];
+            foreach (['package' => $this->request(...), 'native' => $this->requestNative(...)] as $handler => $startRequest) {
+                $errorLog = $this->barrierPath("$handler-$mode.log");
+                $startRequest('start', 'contended', ['set' => 'x'], $options, ['log_errors' => '1', 'error_log' => $errorLog])->wait();
+                $warnings[$handler] = self::extractWarnings((string) file_get_contents($errorLog));
+            }
+            self::assertSame($warnings['native'], $warnings['package']);
+            self::assertNotSame([], $warnings['package']);
         }
         $this->resumeHolder();
         $holder->wait();
@@ -99,10 +103,11 @@ final class NativeHandlerTest extends SessionTestCase
      *
      * @param array<string, string> $query
      * @param array<string, string> $settings
+     * @param array<string, string> $ini
      */
-    private function requestNative(string $name, string $id, array $query = [], array $settings = []): CgiRequest
+    private function requestNative(string $name, string $id, array $query = [], array $settings = [], array $ini = []): CgiRequest
     {
-        $ini = ['session.save_handler' => 'coatcheck'] + Ini::extension($this->daemon->socket);
+        $ini += ['session.save_handler' => 'coatcheck'] + Ini::extension($this->daemon->socket);
         foreach ($settings as $setting => $value) {
             $ini["coatcheck.$setting"] = $value;
         }
@@ -110,14 +115,14 @@ final class NativeHandlerTest extends SessionTestCase
     }
 
     /**
-     * Extracts coatcheck's warnings from a response, normalizing source locations, durations and
-     * the prefix of INI settings.
+     * Extracts coatcheck's warnings from a response or a log, normalizing source locations, durations
+     * and the prefix of INI settings.
      *
      * @return list<string>
      */
     private static function extractWarnings(string $body): array
     {
-        preg_match_all('/coatcheck at .*? in \S+ on line \d+$/m', $body, $matches);
+        preg_match_all('/coatcheck at .*$/m', $body, $matches);
         return array_map(
             static fn (string $warning) => (string) preg_replace(
                 ['/ in \S+ on line \d+$/', '/\d+\.\d s/', '/coatcheck\.lock_/'],

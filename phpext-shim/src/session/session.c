@@ -28,13 +28,31 @@
 #include "php_coatcheck_compat.h"
 #include "zend_observer.h"
 
-/* Raises a warning that identifies the session by its handle, because the ID is a credential. */
-static void coat_warn(const coat_session *session, const char *id, const char *summary, const char *cause)
+/* Returns a message that identifies the session by its handle, because the ID is a credential. */
+static zend_string *coat_format_warning(
+	const coat_session *session, const char *id, const char *summary, const char *cause)
 {
 	coat_handle handle = coat_handle_of(id, strlen(id));
 
-	php_error_docref(
-		NULL, E_WARNING, "coatcheck at %s: %s session %s: %s", session->settings.socket, summary, handle.text, cause);
+	return zend_strpprintf(
+		0, "coatcheck at %s: %s session %s: %s", session->settings.socket, summary, handle.text, cause);
+}
+
+static void coat_warn(const coat_session *session, const char *id, const char *summary, const char *cause)
+{
+	zend_string *warning = coat_format_warning(session, id, summary, cause);
+
+	php_error_docref(NULL, E_WARNING, "%s", ZSTR_VAL(warning));
+	zend_string_release(warning);
+}
+
+/* Writes a warning to PHP's error log without calling the application's error handler. */
+static void coat_log_warning(const coat_session *session, const char *summary, const char *cause)
+{
+	zend_string *warning = coat_format_warning(session, session->id, summary, cause);
+
+	php_log_err_with_severity(ZSTR_VAL(warning), LOG_WARNING);
+	zend_string_release(warning);
 }
 
 static void coat_set_last_error(const char *reason)
@@ -80,7 +98,8 @@ static void coat_warn_failed(const coat_session *session, const char *id, const 
 	coat_warn(session, id, summary, coat_describe_failure(err));
 }
 
-static void coat_warn_lock_timeout(const coat_session *session)
+/* A request that continues has lost nothing yet, so its warning bypasses the error handler, which may throw. */
+static void coat_report_lock_timeout(const coat_session *session)
 {
 	static const char *const consequences[] = {
 		[COAT_POLICY_UNLOCKED] = "continuing without the lock; the write will fail on conflict "
@@ -93,7 +112,11 @@ static void coat_warn_lock_timeout(const coat_session *session)
 
 	snprintf(summary, sizeof(summary), "timed out after %.1f s waiting for", (double)session->waited_ms / 1000);
 	snprintf(cause, sizeof(cause), "%s; %s", session->holder, consequences[session->settings.lock_failure]);
-	coat_warn(session, session->id, summary, cause);
+	if (session->is_loaded) {
+		coat_log_warning(session, summary, cause);
+	} else {
+		coat_warn(session, session->id, summary, cause);
+	}
 }
 
 static bool coat_is_readonly(const coat_session *session)
@@ -254,7 +277,7 @@ PS_READ_FUNC(coatcheck)
 		return FAILURE;
 	}
 	if (session->is_loaded ? session->lock == COAT_LOCK_DENIED : session->err.kind == COAT_ERROR_BUSY) {
-		coat_warn_lock_timeout(session);
+		coat_report_lock_timeout(session);
 	} else if (!session->is_loaded) {
 		coat_warn(session, session->id, "failed to read", session->err.message);
 	}

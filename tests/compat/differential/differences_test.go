@@ -193,13 +193,13 @@ func testLockWait(t *testing.T, h handler) {
 	}
 	b.runScript(login + `
 		a start
-		b start | true active id1 {user=eve} warning
-		c start | true active id1 {user=eve} warning
+		b start | true active id1 {user=eve}
+		c start | true active id1 {user=eve}
 		b write b 1
 		b exit  | 200
 		c write c 1
 		c exit  | 200 warning
-		d read_and_close | true closed id1 {user=eve&b=1} warning
+		d read_and_close | true closed id1 {user=eve&b=1}
 		a write a 1
 		a exit  | 200
 		d start | true active id1 {user=eve&a=1}`)

@@ -51,6 +51,21 @@ func TestAgent(t *testing.T) {
 	t.Run("FailsFastWithoutQuorum", func(t *testing.T) { checkFastFailure(t, cluster) })
 }
 
+func TestAgent_ServesBothHandlers(t *testing.T) {
+	check.Slow(t)
+	harness.RequirePHP(t)
+	cfg := disableFunctions("debug_backtrace", "getmypid")
+	cfg.cluster = harness.StartCluster(t, "")
+	t.Run("WithoutOptionalFunctions", func(t *testing.T) { forEachHandler(t, cfg, checkSessionLifecycle) })
+	for name, test := range map[string]func(*testing.T, scriptedSite){
+		"LockTimeoutIsLogged":        checkLockTimeoutIsLogged,
+		"LogoutAtShutdown":           checkLogoutAtShutdown,
+		"FinalWriteAboveMemoryLimit": checkFinalWriteAboveMemoryLimit,
+	} {
+		t.Run(name, func(t *testing.T) { forEachHandler(t, siteConfig{cluster: cfg.cluster}, test) })
+	}
+}
+
 // copyPackages copies the Composer packages to where the pool's user can read them, and returns the
 // value for a script's packages parameter.
 func (s *site) copyPackages() string {
@@ -85,7 +100,8 @@ func (h heldLocks) kill() {
 func (h heldLocks) requireBusy(t *testing.T, s *site) {
 	t.Helper()
 	h.requireNamedBusy(t, s, 0)
-	(&visitor{s, h.name}).get("untouched.php", "ini[coatcheck.lock_wait]=0.05").MustWarn(t, "lock")
+	(&visitor{s, h.name}).get("untouched.php", "ini[coatcheck.lock_wait]=0.05", "ini[coatcheck.lock_failure]=fail").
+		MustWarn(t, "waiting for session")
 }
 
 func (h heldLocks) requireNamedBusy(t *testing.T, s *site, wait time.Duration) {

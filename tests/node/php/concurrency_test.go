@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	"github.com/coatcheck/coatcheck/sidecar/client"
@@ -33,6 +34,21 @@ func forEachHandler(t *testing.T, cfg siteConfig, test func(*testing.T, scripted
 		}
 		test(t, scriptedSite{site: s, handler: "packages=" + s.Dir})
 	})
+}
+
+// forFilesAndEachHandler runs test against the files handler too, as the control.
+func forFilesAndEachHandler(t *testing.T, cfg siteConfig, test func(*testing.T, scriptedSite)) {
+	forEachHandler(t, cfg, test)
+	t.Run("files", func(t *testing.T) {
+		s := startSite(t, cfg)
+		test(t, scriptedSite{site: s, handler: "ini[session.save_handler]=files&ini[session.save_path]=" + s.Path("files")})
+	})
+}
+
+// countKeys returns the number of keys in the session. It waits for the lock.
+func (s scriptedSite) countKeys(v *visitor) int {
+	s.t.Helper()
+	return s.run(v, "", "ini[coatcheck.lock_failure]=fail").MustBeOK(s.t).Number("read")
 }
 
 func (s scriptedSite) run(v *visitor, steps string, query ...string) *harness.Response {
@@ -80,7 +96,7 @@ func TestLabel_IsWrittenAtomicallyWithData(t *testing.T) {
 	forEachHandler(t, siteConfig{}, func(t *testing.T, s scriptedSite) {
 		v := s.login()
 		owner := s.start(v, "pause,set:a:1")
-		s.run(v, "unset:user", noLockWait).MustWarn(t, "waiting for session")
+		s.run(v, "unset:user", noLockWait).MustBeOK(t)
 		owner.finish().MustBeOK(t)
 		require(t, s.MustCall("session.end", "label", "eve") == int64(1), "the holder restored the data without the label")
 
@@ -168,11 +184,41 @@ func TestRegenerate_StoresOnlyItsOwnData(t *testing.T) {
 	})
 }
 
+func TestLockTimeout_IsLoggedWithoutCallingTheErrorHandler(t *testing.T) {
+	forEachHandler(t, siteConfig{}, checkLockTimeoutIsLogged)
+}
+
+func checkLockTimeoutIsLogged(t *testing.T, s scriptedSite) {
+	errorLog := s.Path("files/error.log")
+	run := func(v *visitor, steps, policy string, query ...string) *harness.Response {
+		return s.run(v, steps, append(query, "throw_on_warning=1", "ini[error_log]="+errorLog, noLockWait,
+			"ini[coatcheck.lock_failure]="+policy)...)
+	}
+	v, newcomer := s.login(), s.visitor()
+	holders := []*holder{s.start(v, "pause"), s.start(newcomer, "pause")}
+	for _, policy := range []string{"readonly", "unlocked"} {
+		run(v, "", policy).MustBeOK(t)
+		run(v, "", policy, "ini[session.lazy_write]=0").MustBeOK(t)
+		run(newcomer, "", policy).MustBeOK(t)
+	}
+	run(v, "set:a:1", "unlocked").MustBeOK(t)
+	s.assertStored(v, `{"a":"1","user":"eve"}`)
+	logged, err := os.ReadFile(errorLog)
+	harness.Must(t, err)
+	require(t, strings.Count(string(logged), "waiting for session") == 7, "the error log has:\n%s", logged)
+
+	run(v, "set:a:2", "readonly").MustWarn(t, "ErrorException", "changes were discarded")
+	run(v, "", "fail").MustWarn(t, "ErrorException", "the session was not started")
+	for _, h := range holders {
+		h.finish().MustBeOK(t)
+	}
+}
+
 func TestLockTimeout_StoresExactlyOneWrite(t *testing.T) {
 	forEachHandler(t, siteConfig{}, func(t *testing.T, s scriptedSite) {
 		v := s.login()
 		owner := s.start(v, "pause,set:user:alice", mergeKeys)
-		s.run(v, "set:verified:1,set:seen:1", noLockWait, mergeKeys).MustWarn(t, "waiting for session")
+		s.run(v, "set:verified:1,set:seen:1", noLockWait, mergeKeys).MustBeOK(t)
 		late := s.start(v, "pause,set:seen:2", noLockWait, mergeKeys)
 		owner.finish().MustBeOK(t)
 		resp := late.finish()

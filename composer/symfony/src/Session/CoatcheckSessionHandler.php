@@ -7,6 +7,7 @@ namespace Coatcheck\Symfony\Session;
 use Coatcheck\Client\ClientInterface;
 use Coatcheck\Client\ExceptionFactory;
 use Coatcheck\Client\ManagedSession;
+use Coatcheck\Client\Process;
 use Coatcheck\Client\RequestContext;
 use Coatcheck\Client\SessionHandle;
 use Coatcheck\Client\SessionLabel;
@@ -236,7 +237,7 @@ final class CoatcheckSessionHandler extends AbstractSessionHandler
         $mode = $this->requests?->getMainRequest()?->attributes->get('_session_locking');
         $opened = $this->session->open($mode === null ? null : SessionOptions::parseLockingMode($mode));
         if ($this->session->lacksLock()) {
-            $this->warnLockTimeout($id, $opened);
+            $this->logLockTimeout($id, $opened);
         }
         $this->lastError = null;
         return $opened;
@@ -327,10 +328,11 @@ final class CoatcheckSessionHandler extends AbstractSessionHandler
         return false;
     }
 
-    private function warnLockTimeout(string $id, SessionOpenResult $opened): void
+    /** Raises no PHP warning, because the error handler may throw, and the request must continue. */
+    private function logLockTimeout(string $id, SessionOpenResult $opened): void
     {
         $holder = $opened->holder ?? [];
-        $this->warn('Failed to lock session', $id, sprintf(
+        $message = self::formatWarning('Failed to lock session', $id, sprintf(
             'timed out after %.1f s; pid %d (%s) has held the lock for %.1f s. Continuing %s',
             $opened->waitedSeconds,
             $holder['pid'] ?? 0,
@@ -340,6 +342,11 @@ final class CoatcheckSessionHandler extends AbstractSessionHandler
                 ? 'in read-only mode'
                 : 'without the lock; the write will fail if the session changes in the meantime',
         ));
+        if ($this->logger === null) {
+            Process::logError("coatcheck: $message");
+        } else {
+            $this->logger->warning($message);
+        }
     }
 
     private function warn(string $summary, string $id, string $reason): void

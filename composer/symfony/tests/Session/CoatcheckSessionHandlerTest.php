@@ -146,6 +146,23 @@ final class CoatcheckSessionHandlerTest extends SessionHandlerContract
         self::assertSame($data, $this->readStoredData());
     }
 
+    public function testLockTimeoutBypassesErrorHandlerWithoutLogger(): void
+    {
+        $holder = $this->createLockHolder();
+        $handler = new CoatcheckSessionHandler(self::client(), ['prefix' => '', 'lock_wait' => 0]);
+        $errorLog = tmpfile();
+        $previousLog = ini_set('error_log', stream_get_meta_data($errorLog)['uri']);
+        set_error_handler(static fn (int $level, string $message) => throw new \ErrorException($message));
+        try {
+            self::assertSame('', $handler->read($this->id));
+        } finally {
+            restore_error_handler();
+            ini_set('error_log', (string) $previousLog);
+        }
+        self::assertStringContainsString('Failed to lock session', stream_get_contents($errorLog));
+        $holder->close();
+    }
+
     public function testRejectedWriteTriggersWarningWithoutLogger(): void
     {
         $handler = new CoatcheckSessionHandler(self::client(), ['prefix' => '']);

@@ -12,6 +12,7 @@ use Coatcheck\Laravel\Cache\CoatcheckStore;
 use Coatcheck\Laravel\Cache\TagIndex;
 use Coatcheck\Laravel\Tests\Support\LaravelTestCase;
 use Illuminate\Cache\TaggedCache;
+use PHPUnit\Framework\Attributes\DataProvider;
 
 /**
  * Tests cache tags for parity with Laravel's Redis store, and checks for leaked entries.
@@ -127,6 +128,47 @@ final class TagsTest extends LaravelTestCase
         }
     }
 
+    /** @return iterable<string, array{int, int}> the length of the key and the number of tags */
+    public static function provideHashedKeys(): iterable
+    {
+        yield 'long key' => [240, 2];
+        yield 'huge key' => [70_000, 1];
+        yield 'nine tags' => [1, 9];
+        yield 'IDs beyond the maximum key length' => [1, 2300];
+    }
+
+    /** @dataProvider provideHashedKeys */
+    #[DataProvider('provideHashedKeys')]
+    public function testHashedKeysLeaveNothingBehind(int $keyLength, int $tagCount): void
+    {
+        $daemon = Daemon::start();
+        $client = Client::connect($daemon->socket);
+        $cache = $this->createApplication(['coatcheck.dsn' => $daemon->socket])->make('cache');
+        $tagged = $cache->tags(range(1, $tagCount));
+        $key = str_repeat('k', $keyLength);
+        $tagged->forever($key, 'v');
+        self::assertTrue($tagged->forget($key));
+        self::assertSame($tagCount, $client->status()['values'], 'only the tag IDs remain');
+
+        $tagged->forever("$key-forever", 'v');
+        $tagged->putMany(["$key-many" => 'v'], 600);
+        $tagged->add("$key-add", 'v', 600);
+        $tagged->increment("$key-counter");
+        self::assertSame(['v', 1], array_values($tagged->many(["$key-many", "$key-counter"])));
+        $cache->tags([$tagCount])->flush();
+        self::assertSame($tagCount - 1, $client->status()['values'], 'only the IDs of the other tags remain');
+    }
+
+    public function testFlushDeletesHashedKeyWhoseIdListWasEvicted(): void
+    {
+        $this->tagged('a')->forever(str_repeat('k', 240), 'v');
+        $ids = $this->ids();
+        [$itemKey] = iterator_to_array($this->values()->keys(), false);
+        self::assertSame(1, $this->client()->bucket(TagIndex::ID_LISTS_BUCKET)->del($itemKey));
+        $this->tagged('a')->flush();
+        $this->assertNoLeakedEntries($ids);
+    }
+
     public function testFlushSpansMultipleBatches(): void
     {
         $this->tagged('a', 'b')->putMany(array_fill_keys(range(1, 2500), 'v'), 60);
@@ -211,14 +253,18 @@ final class TagsTest extends LaravelTestCase
 
     public function testFlushSparesValuesWrittenAfterInvalidation(): void
     {
+        $longKey = str_repeat('k', 240);
         $this->tagged('a')->forever('old', 'v');
-        $transport = new SpyTransport($this->client(), function (string $methods): void {
+        $this->tagged('a')->forever("old$longKey", 'v');
+        $transport = new SpyTransport($this->client(), function (string $methods) use ($longKey): void {
             if ($methods === 'kv.getdel') {
                 $this->tagged('a')->forever('new', 'v');
+                $this->tagged('a')->forever($longKey, 'v');
             }
         });
         (new CoatcheckStore(new Client($transport), $this->prefix))->tags('a')->flush();
-        self::assertSame([$this->tagged('a')->taggedItemKey('new')], iterator_to_array($this->values()->keys(), false));
+        self::assertSame(['v', 'v'], array_values($this->tagged('a')->many(['new', $longKey])));
+        self::assertCount(2, iterator_to_array($this->values()->keys(), false));
     }
 
     public function testWriteRacingWithFlushIsDeleted(): void

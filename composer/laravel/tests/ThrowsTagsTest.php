@@ -37,7 +37,7 @@ final class ThrowsTagsTest extends TestCase
         'LockWaited' => ['__construct'],
         'Payload' => ['__construct', 'format', 'equals', 'equalsExceptBookkeeping', 'equalsExceptNavigation'],
         'ReplacedIds' => ['__construct'],
-        'TagIndex' => ['generateId', 'bucket', 'itemKey', 'extractIds', 'buildDeleteCalls', 'buildInsertCalls'],
+        'TagIndex' => ['generateId', 'bucket', 'itemKey', 'buildDeleteCalls', 'buildInsertCalls'],
         'TaggedStore' => ['__construct', 'tags', 'hasSeparateLockStore', 'getPrefix', '__call'],
         'WorkerHooks' => ['register'],
     ];

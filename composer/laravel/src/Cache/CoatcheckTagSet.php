@@ -131,8 +131,9 @@ final class CoatcheckTagSet extends TagSet
             [$cursor, $itemKeys] = $index->scan('', $cursor, self::DELETE_BATCH_SIZE);
             // The index also lists values that were written since the ID was deleted.
             $newId = $itemKeys === [] ? null : $this->values->tagIds->get($key);
-            $isStale = static fn (string $itemKey) => !in_array($newId, TagIndex::extractIds($itemKey), true);
-            foreach (array_chunk(array_filter($itemKeys, $isStale), self::DELETE_BATCH_SIZE) as $batch) {
+            $idsByKey = TagIndex::findIds($client, $itemKeys) + array_fill_keys($itemKeys, [$id]);
+            $stale = array_filter($idsByKey, static fn (array $ids) => !in_array($newId, $ids, true));
+            foreach (array_chunk($stale, self::DELETE_BATCH_SIZE, preserve_keys: true) as $batch) {
                 $client->callAll(TagIndex::buildDeleteCalls($this->values->valuesBucket(), $batch));
             }
         } while ($cursor !== 0);

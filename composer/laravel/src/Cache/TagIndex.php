@@ -4,6 +4,8 @@ declare(strict_types=1);
 
 namespace Coatcheck\Laravel\Cache;
 
+use Coatcheck\Client\ClientInterface;
+
 /**
  * Defines the storage layout of tagged values. Each tag has an index bucket with one entry per
  * value, and that entry shares the value's key and TTL:
@@ -18,10 +20,15 @@ namespace Coatcheck\Laravel\Cache;
  * alone, and a flush also finds what earlier IDs of the tag left behind. The index only serves to
  * free memory: losing an entry never makes a stale value readable.
  *
+ * A long key is stored as its hash, which hides the IDs. They are then listed once, under that hash,
+ * in ID_LISTS_BUCKET. That list counts as one of the value's index entries.
+ *
  * @internal
  */
 final class TagIndex
 {
+    public const ID_LISTS_BUCKET = 'laravel-tag-lists';
+
     private const HASH_LENGTH = 12;
 
     /** @param string $tag identifies the tag among those of all stores */
@@ -41,11 +48,25 @@ final class TagIndex
         return \implode('.', $ids) . ":$key";
     }
 
-    /** @return list<string> */
-    public static function extractIds(string $itemKey): array
+    /**
+     * Returns the tag IDs of each key, except for hashed keys whose list is gone.
+     *
+     * @param list<string> $itemKeys
+     * @return array<string, list<string>>
+     *
+     * @throws \Coatcheck\Exception if the request fails
+     */
+    public static function findIds(ClientInterface $client, array $itemKeys): array
     {
-        $ids = strstr($itemKey, ':', true);
-        return $ids === '' || $ids === false ? [] : explode('.', $ids);
+        $lists = $client->bucket(self::ID_LISTS_BUCKET)->mget(array_filter($itemKeys, self::isHashed(...)));
+        $idsByKey = [];
+        foreach ($itemKeys as $itemKey) {
+            $list = self::isHashed($itemKey) ? $lists[$itemKey] : strstr($itemKey, ':', true);
+            if ($list !== null) {
+                $idsByKey[$itemKey] = explode('.', $list);
+            }
+        }
+        return $idsByKey;
     }
 
     /**
@@ -54,36 +75,50 @@ final class TagIndex
      * orphaned entry but never an unindexed value. A cluster keeps that order only because an entry
      * has the same key as its value.
      *
-     * @param non-empty-list<string> $itemKeys
+     * @param non-empty-array<string, array<string>> $idsByKey the tag IDs of each value
      * @return list<array{string, array<string, mixed>}>
      */
-    public static function buildDeleteCalls(string $valuesBucket, array $itemKeys): array
+    public static function buildDeleteCalls(string $valuesBucket, array $idsByKey): array
     {
         $byBucket = [];
-        foreach ($itemKeys as $itemKey) {
-            foreach (self::extractIds($itemKey) as $id) {
+        foreach ($idsByKey as $itemKey => $ids) {
+            foreach ($ids as $id) {
                 $byBucket[self::bucket($id)][] = $itemKey;
+            }
+            if (self::isHashed($itemKey)) {
+                $byBucket[self::ID_LISTS_BUCKET][] = $itemKey;
             }
         }
         $calls = [];
         foreach ($byBucket as $bucket => $keys) {
             $calls[] = ['kv.del', ['bucket' => $bucket, 'keys' => $keys]];
         }
-        $calls[] = ['kv.del', ['bucket' => $valuesBucket, 'keys' => $itemKeys]];
+        $calls[] = ['kv.del', ['bucket' => $valuesBucket, 'keys' => array_keys($idsByKey)]];
         return $calls;
     }
 
     /**
      * Builds the calls that add a value to the index.
      *
+     * @param list<string> $ids
      * @param array<string, mixed> $options additional parameters of kv.set
      * @return list<array{string, array<string, mixed>}>
      */
-    public static function buildInsertCalls(string $itemKey, array $options): array
+    public static function buildInsertCalls(string $itemKey, array $ids, array $options): array
     {
-        return array_map(
-            static fn (string $id) => ['kv.set', ['bucket' => self::bucket($id), 'key' => $itemKey, 'value' => ''] + $options],
-            self::extractIds($itemKey),
-        );
+        $calls = [];
+        // The list goes first, so that a flush that finds an entry also finds the list.
+        if ($ids !== [] && self::isHashed($itemKey)) {
+            $calls[] = ['kv.set', ['bucket' => self::ID_LISTS_BUCKET, 'key' => $itemKey, 'value' => implode('.', $ids)] + $options];
+        }
+        foreach ($ids as $id) {
+            $calls[] = ['kv.set', ['bucket' => self::bucket($id), 'key' => $itemKey, 'value' => ''] + $options];
+        }
+        return $calls;
+    }
+
+    private static function isHashed(string $itemKey): bool
+    {
+        return !str_contains($itemKey, ':');
     }
 }

@@ -101,7 +101,7 @@ final class TaggedStore implements Store, FlushesLocks
     public function forget($key)
     {
         $ids = $this->tags->findIds();
-        return $ids !== null && $this->remove([Arguments::toKey(TagIndex::itemKey($ids, $key))]) > 0;
+        return $ids !== null && $this->remove([Arguments::toKey(TagIndex::itemKey($ids, $key))], $ids) > 0;
     }
 
     /**
@@ -157,7 +157,7 @@ final class TaggedStore implements Store, FlushesLocks
             $itemKeys[] = $itemKey;
             $params = ['key' => $itemKey, 'value' => $this->store->serialize($value)];
             $calls[] = ['kv.set', ['bucket' => $this->store->valuesBucket()] + $params + $options];
-            array_push($calls, ...TagIndex::buildInsertCalls($itemKey, $options));
+            array_push($calls, ...TagIndex::buildInsertCalls($itemKey, $ids, $options));
         }
         $this->finishWrite($calls, $itemKeys, $ids);
         return true;
@@ -179,7 +179,7 @@ final class TaggedStore implements Store, FlushesLocks
             if ($result === false) {
                 return false;
             }
-            $calls = TagIndex::buildInsertCalls($itemKey, $indexOptions);
+            $calls = TagIndex::buildInsertCalls($itemKey, $ids, $indexOptions);
             if ($writesState && $this->store->evictable) {
                 array_push($calls, ...$this->tags->buildRetainCalls($ids));
             }
@@ -201,14 +201,17 @@ final class TaggedStore implements Store, FlushesLocks
         if ($ids === [] || array_pop($responses) === $ids) {
             return true;
         }
-        $this->remove($itemKeys);
+        $this->remove($itemKeys, $ids);
         return false;
     }
 
-    /** @param non-empty-list<string> $itemKeys */
-    private function remove(array $itemKeys): int
+    /**
+     * @param non-empty-list<string> $itemKeys
+     * @param array<string> $ids
+     */
+    private function remove(array $itemKeys, array $ids): int
     {
-        $calls = TagIndex::buildDeleteCalls($this->store->valuesBucket(), $itemKeys);
+        $calls = TagIndex::buildDeleteCalls($this->store->valuesBucket(), array_fill_keys($itemKeys, $ids));
         $responses = $this->store->client()->callAll($calls);
         return array_pop($responses);
     }

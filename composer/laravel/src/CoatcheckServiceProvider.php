@@ -108,11 +108,16 @@ final class CoatcheckServiceProvider extends ServiceProvider
     public static function createRepository(mixed $app, array $settings): CoatcheckRepository
     {
         $config = $app->make('config');
+        // A store that names a connection was a Redis store itself. Any other stands in for "redis".
+        $redis = isset($settings['connection']) ? $settings : $settings + ($config->get('cache.stores.redis') ?? []);
+        $connection = $redis['connection'] ?? null;
         $repository = new CoatcheckRepository(new CoatcheckStore(
             $app->make(ClientRegistry::class)->get($settings['dsn'] ?? null),
-            (string) ($settings['prefix'] ?? $config->get('cache.prefix', '')),
+            (string) ($redis['prefix'] ?? $config->get('cache.prefix', '')),
             $config->get('cache.serializable_classes') ?? true,
             (bool) ($settings['evictable'] ?? true),
+            RedisKeyspace::fromConnection($config, $connection),
+            RedisKeyspace::fromConnection($config, $redis['lock_connection'] ?? $connection),
         ), $settings);
         if (($settings['events'] ?? true) && $app->bound(Dispatcher::class)) {
             $repository->setEventDispatcher($app->make(Dispatcher::class));

@@ -63,7 +63,7 @@ final class DifferentialTest extends LaravelTestCase
     protected function tearDown(): void
     {
         Carbon::setTestNow();
-        $this->store()->flushLocks();
+        $this->createHost('coatcheck', 0)->make('cache')->getStore()->flushLocks();
         parent::tearDown();
     }
 
@@ -377,6 +377,95 @@ final class DifferentialTest extends LaravelTestCase
             }
         }
         self::assertSame($firstWriters['redis'], $firstWriters['coatcheck']);
+    }
+
+    /** @return iterable<string, array{array<string, mixed>, string|null}> store settings, and an argument for setPrefix() */
+    public static function provideStores(): iterable
+    {
+        yield 'default store' => [[], null];
+        yield 'store with a prefix' => [['prefix' => 'own'], null];
+        yield 'store with a connection' => [['connection' => 'locks'], null];
+        yield 'store with a lock connection' => [['connection' => 'locks', 'lock_connection' => 'default'], null];
+        yield 'setPrefix()' => [[], 'tenant'];
+    }
+
+    /**
+     * @dataProvider provideStores
+     * @param array<string, mixed> $store
+     */
+    #[DataProvider('provideStores')]
+    public function testApplicationsShareCacheAndLocksExactlyWhenRedisDoes(array $store, ?string $newPrefix): void
+    {
+        $connection = ['host' => self::redisSocket(), 'port' => 0];
+        $variants = [
+            'default' => [],
+            'name' => ['app.name' => 'other'],
+            'cache prefix' => ['cache.prefix' => 'other'],
+            'long cache prefix' => ['cache.prefix' => str_repeat('p', 300)],
+            'store prefix' => ['cache.stores.redis.prefix' => 'other'],
+            'client prefix' => ['database.redis.options.prefix' => 'a'],
+            'connection prefix' => ['database.redis.default.prefix' => 'a'],
+            'database' => ['database.redis.default.database' => '2'],
+            'database in URL' => ['database.redis.default.url' => '?database=2'],
+            'lock database' => ['database.redis.locks.database' => '3'],
+            'connection' => ['cache.stores.redis.connection' => 'locks'],
+            'no lock connection' => ['cache.stores.redis.lock_connection' => null],
+            'same database' => ['cache.stores.redis.connection' => 'own', 'database.redis.own' => $connection],
+        ];
+        $key = $this->prefix;
+        $results = [];
+        foreach (['redis', 'coatcheck'] as $driver) {
+            foreach ($variants as $name => $settings) {
+                $app = $this->createHost($driver, count($results[$driver] ?? []) % 2, $settings + ['cache.prefix' => '']);
+                $config = $app->make('config');
+                $inherited = $driver === 'redis' && !isset($store['connection']) ? $config->get('cache.stores.redis') : [];
+                $config->set("cache.stores.$driver", ['driver' => $driver] + $store + $inherited);
+                $cache = $app->make('cache')->store();
+                if ($newPrefix !== null) {
+                    $cache->getStore()->setPrefix($newPrefix);
+                }
+                $results[$driver][$name] = [
+                    'value' => $cache->remember($key, 600, static fn () => $name),
+                    'tagged value' => $cache->tags($key)->remember($key, 600, static fn () => $name),
+                    'hits' => $app->make(RateLimiter::class)->hit("$key-hits", 600),
+                    'lock' => $cache->lock("$key-lock", 600)->get(),
+                ];
+            }
+        }
+        self::assertSame($results['redis'], $results['coatcheck']);
+    }
+
+    public function testApplicationsShareLimitersExactlyWhenRedisDoes(): void
+    {
+        $variants = [
+            'default' => [],
+            'client prefix' => ['database.redis.options.prefix' => 'a'],
+            'database' => ['database.redis.default.database' => 2],
+            'cache database' => ['database.redis.cache.database' => 3],
+        ];
+        $skeleton = [
+            'cache.stores.redis' => ['driver' => 'redis', 'connection' => 'cache', 'lock_connection' => 'default'],
+            'database.redis.cache' => ['host' => self::redisSocket(), 'port' => 0, 'database' => 1],
+        ];
+        $refuse = static fn () => false;
+        $results = [];
+        foreach (['redis', 'coatcheck'] as $driver) {
+            $getLimiters = fn (int $host, array $settings) => $this->createHost($driver, $host, $skeleton + $settings)
+                ->make($driver === 'redis' ? 'redis' : 'cache');
+            foreach ($variants as $name => $settings) {
+                $first = $getLimiters(0, []);
+                $second = $getLimiters(1, $settings);
+                $limiters = [
+                    'funnel' => fn ($manager) => $manager->funnel("$this->prefix$name")->limit(1),
+                    'throttle' => fn ($manager) => $manager->throttle("$this->prefix$name")->allow(1)->every(600),
+                ];
+                foreach ($limiters as $kind => $limit) {
+                    $enterSecond = static fn () => $limit($second)->block(0)->then(static fn () => true, $refuse);
+                    $results[$driver][$name][$kind] = $limit($first)->then($enterSecond);
+                }
+            }
+        }
+        self::assertSame($results['redis'], $results['coatcheck']);
     }
 
     /** The waits outlast ChildProcess::receive(), so only the job's timeout can end them in time. */

@@ -23,7 +23,7 @@ final class ThrowsTagsTest extends TestCase
         ],
         'CoatcheckStore' => [
             '__construct', 'flushStaleTags', 'tags', 'lock', 'restoreLock', 'hasSeparateLockStore', 'getPrefix',
-            'setPrefix', 'client', 'valuesBucket', 'tagsBucket',
+            'setPrefix', 'client', 'valuesBucket', 'locksBucket', 'tagsBucket',
         ],
         'CoatcheckTagSet' => ['__construct', 'buildLookupCalls', 'buildRetainCalls', 'qualifyKey', 'tagKey'],
         'CoatcheckTaggedCache' => ['flushStale', 'getStore'],
@@ -36,6 +36,7 @@ final class ThrowsTagsTest extends TestCase
         'LimiterTrait' => ['sleep'],
         'LockWaited' => ['__construct'],
         'Payload' => ['__construct', 'format', 'equals', 'equalsExceptBookkeeping', 'equalsExceptNavigation'],
+        'RedisKeyspace' => ['__construct', 'fromConnection', 'qualifyPrefix'],
         'ReplacedIds' => ['__construct'],
         'TagIndex' => ['generateId', 'bucket', 'itemKey', 'buildDeleteCalls', 'buildInsertCalls'],
         'TaggedStore' => ['__construct', 'tags', 'hasSeparateLockStore', 'getPrefix', '__call'],

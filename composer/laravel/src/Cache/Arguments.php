@@ -18,7 +18,7 @@ final class Arguments
     /** 100 years. Longer durations, such as PHP_INT_MAX, are a way to say "forever". */
     private const MAX_SECONDS = 3_153_600_000.0;
 
-    /** Returns a key or lock name. An empty or long one is replaced by its hash. */
+    /** Returns a key, lock name or bucket name. An empty or long one is replaced by its hash. */
     public static function toKey(mixed $key): string
     {
         $key = (string) $key;

@@ -8,6 +8,7 @@ use Coatcheck\Client\ClientInterface;
 use Coatcheck\Client\KeyValueInterface;
 use Coatcheck\Client\Serializer;
 use Coatcheck\Exception as CoatcheckException;
+use Coatcheck\Laravel\RedisKeyspace;
 use Coatcheck\RefusedException;
 use Illuminate\Cache\TaggableStore;
 use Illuminate\Contracts\Cache\LockProvider;
@@ -15,7 +16,7 @@ use Illuminate\Contracts\Cache\LockProvider;
 /**
  * A Laravel cache store backed by coatcheck.
  *
- * - Each prefix has its own bucket, so flush() does not affect other applications.
+ * - Each keyspace and prefix has its own bucket, so flush() does not affect other applications.
  * - Locks are stored separately from values and are never flushed with them or evicted.
  * - A full daemon evicts what put() and forever() wrote, but not what add() and increment() did.
  * - Integers are stored in decimal, so put(), increment() and get() interoperate.
@@ -28,6 +29,9 @@ final class CoatcheckStore extends TaggableStore implements LockProvider, Flushe
 
     private readonly Serializer $serializer;
     private string $prefix;
+    private string $valuesBucket;
+    private string $tagsBucket;
+    private string $locksBucket;
     private KeyValueInterface $values;
     private KeyValueInterface $evictableValues;
 
@@ -43,6 +47,8 @@ final class CoatcheckStore extends TaggableStore implements LockProvider, Flushe
         string $prefix = '',
         bool|array $allowedClasses = true,
         public readonly bool $evictable = true,
+        private readonly RedisKeyspace $valuesKeyspace = new RedisKeyspace(),
+        private readonly RedisKeyspace $locksKeyspace = new RedisKeyspace(),
     ) {
         $this->serializer = new Serializer($allowedClasses);
         $this->setPrefix($prefix);
@@ -218,7 +224,7 @@ final class CoatcheckStore extends TaggableStore implements LockProvider, Flushe
     public function lock($name, $seconds = 0, $owner = null)
     {
         $name = Arguments::toKey(CoatcheckLock::redactName((string) $name));
-        return new CoatcheckLock($this->client, $this->valuesBucket(), $name, $seconds, $owner);
+        return new CoatcheckLock($this->client, $this->locksBucket(), $name, $seconds, $owner);
     }
 
     public function restoreLock($name, $owner)
@@ -234,10 +240,10 @@ final class CoatcheckStore extends TaggableStore implements LockProvider, Flushe
     public function flushLocks(): bool
     {
         do {
-            $held = $this->client->lockList('', self::LOCK_PAGE_SIZE, $this->valuesBucket());
+            $held = $this->client->lockList('', self::LOCK_PAGE_SIZE, $this->locksBucket());
             $this->client->callAll(array_map(fn (array $lock): array => [
                 'lock.force_release',
-                ['bucket' => $this->valuesBucket(), 'name' => $lock['name']],
+                ['bucket' => $this->locksBucket(), 'name' => $lock['name']],
             ], $held));
         } while (count($held) === self::LOCK_PAGE_SIZE);
         return true;
@@ -257,6 +263,10 @@ final class CoatcheckStore extends TaggableStore implements LockProvider, Flushe
     public function setPrefix($prefix)
     {
         $this->prefix = (string) $prefix;
+        $valuesPrefix = $this->valuesKeyspace->qualifyPrefix($this->prefix);
+        $this->valuesBucket = Arguments::toKey("laravel:$valuesPrefix");
+        $this->tagsBucket = Arguments::toKey("laravel-tags:$valuesPrefix");
+        $this->locksBucket = Arguments::toKey('laravel:' . $this->locksKeyspace->qualifyPrefix($this->prefix));
         $this->values = $this->client->bucket($this->valuesBucket());
         $this->evictableValues = $this->values->withEvictableWrites($this->evictable);
         $this->tagIds = $this->client->bucket($this->tagsBucket())->withEvictableWrites($this->evictable);
@@ -267,16 +277,22 @@ final class CoatcheckStore extends TaggableStore implements LockProvider, Flushe
         return $this->client;
     }
 
-    /** Returns the name of the bucket for values and locks. */
+    /** Returns the name of the bucket for values. */
     public function valuesBucket(): string
     {
-        return "laravel:$this->prefix";
+        return $this->valuesBucket;
+    }
+
+    /** Returns the name of the bucket for locks, funnels and throttles. */
+    public function locksBucket(): string
+    {
+        return $this->locksBucket;
     }
 
     /** Returns the name of the bucket that maps tags to their IDs. */
     public function tagsBucket(): string
     {
-        return "laravel-tags:$this->prefix";
+        return $this->tagsBucket;
     }
 
     /**

@@ -30,7 +30,7 @@ final class Funnel extends ConcurrencyLimiterBuilder
             return $this->handleTimeout($failure);
         }
         $client = $this->connection->client();
-        $bucket = $this->connection->valuesBucket();
+        $bucket = $this->connection->locksBucket();
         $name = Arguments::toKey("funnel:$this->name");
         $token = Token::random();
         try {

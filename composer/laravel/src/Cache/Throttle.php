@@ -25,7 +25,7 @@ final class Throttle extends DurationLimiterBuilder
     public function then(callable $callback, ?callable $failure = null)
     {
         $key = Arguments::toKey("throttle:$this->name");
-        $values = $this->connection->client()->bucket($this->connection->valuesBucket());
+        $values = $this->connection->client()->bucket($this->connection->locksBucket());
         $deadline = hrtime(true) + (int) (Arguments::toWaitSeconds($this->timeout) * 1e9);
         while ($values->incr($key, 1, Arguments::toTtlSeconds($this->decay)) > $this->maxLocks) {
             $remainingMs = max(1, $values->pttl($key)); // negative if the window just expired

@@ -1,0 +1,44 @@
+<?php
+
+declare(strict_types=1);
+
+namespace Coatcheck\Laravel;
+
+use Illuminate\Contracts\Config\Repository as Config;
+use Illuminate\Support\ConfigurationUrlParser;
+
+/**
+ * The key prefix and database of a Redis connection. Buckets and session namespaces are named after
+ * them, so that applications that they kept apart on Redis stay apart.
+ *
+ * The server is left out, because the hosts of one application may know it by different addresses.
+ *
+ * @internal
+ */
+final class RedisKeyspace
+{
+    public function __construct(private readonly string $prefix = '', private readonly int $database = 0)
+    {
+    }
+
+    /** @param string|null $name a connection or cluster in database.redis, which need not exist */
+    public static function fromConnection(Config $config, ?string $name): self
+    {
+        $redis = $config->get('database.redis', []);
+        $name = $name ?: 'default';
+        $options = $redis['options'] ?? [];
+        if (!isset($redis[$name])) {
+            $options = ($redis['clusters'][$name]['options'] ?? []) + ($redis['clusters']['options'] ?? []) + $options;
+            return new self((string) ($options['prefix'] ?? ''), (int) ($options['database'] ?? 0));
+        }
+        $connection = (new ConfigurationUrlParser())->parseConfiguration($redis[$name]);
+        $prefix = $connection['prefix'] ?? $connection['options']['prefix'] ?? $options['prefix'] ?? '';
+        return new self((string) $prefix, (int) ($connection['database'] ?? 0));
+    }
+
+    /** Returns the connection's prefix, the store's prefix, and "@DATABASE" unless it is 0. */
+    public function qualifyPrefix(string $storePrefix): string
+    {
+        return $this->prefix . $storePrefix . ($this->database === 0 ? '' : "@$this->database");
+    }
+}

@@ -26,6 +26,9 @@ use Symfony\Component\Semaphore;
  */
 final class DsnServiceFactory
 {
+    public const MISSING_LOCK_BUCKET = 'Locks and semaphores in coatcheck require "coatcheck.lock.bucket" or '
+        . '"coatcheck.session.prefix". Set one to a name that is unique to this application, such as "shop".';
+
     /**
      * Wraps AbstractAdapter::createConnection().
      *
@@ -39,15 +42,15 @@ final class DsnServiceFactory
     /**
      * Wraps the Lock component's StoreFactory::createStore().
      *
-     * @throws \InvalidArgumentException if the DSN or an option is invalid
+     * @throws \InvalidArgumentException if the DSN or an option is invalid, or there is no bucket
      */
     public static function createLockStore(
         float $initialTtl,
         ?float $maxWait,
-        string $bucket,
+        ?string $bucket,
         #[\SensitiveParameter] mixed $connection,
     ): Lock\PersistingStoreInterface {
-        $client = self::createClient($connection);
+        [$client, $bucket] = self::parseLockConnection($connection, $bucket);
         return $client === null
             ? Lock\Store\StoreFactory::createStore($connection)
             : new CoatcheckStore($client, $initialTtl, $maxWait, $bucket);
@@ -56,12 +59,17 @@ final class DsnServiceFactory
     /**
      * Wraps the Semaphore component's StoreFactory::createStore().
      *
-     * @throws \InvalidArgumentException if the DSN is invalid
+     * @throws \InvalidArgumentException if the DSN is invalid, or there is no bucket
      */
-    public static function createSemaphoreStore(#[\SensitiveParameter] mixed $connection): Semaphore\PersistingStoreInterface
-    {
-        $client = self::createClient($connection);
-        return $client === null ? Semaphore\Store\StoreFactory::createStore($connection) : new SemaphoreStore($client);
+    public static function createSemaphoreStore(
+        ?string $bucket,
+        #[\SensitiveParameter] mixed $connection,
+    ): Semaphore\PersistingStoreInterface {
+        [$client, $bucket] = self::parseLockConnection($connection, $bucket);
+        // A lock and a semaphore of the same name are unrelated.
+        return $client === null
+            ? Semaphore\Store\StoreFactory::createStore($connection)
+            : new SemaphoreStore($client, "semaphores:$bucket");
     }
 
     /**
@@ -136,6 +144,27 @@ final class DsnServiceFactory
             $connection = Client::connect($address, array_diff_key($query, SessionOptions::DEFAULTS));
         }
         return [self::createClient($connection), array_intersect_key($query + $factoryOptions, SessionOptions::DEFAULTS)];
+    }
+
+    /**
+     * The bucket in a DSN takes the place of a Redis database, so it overrides the bundle's.
+     *
+     * @return array{ClientInterface, string}|array{null, string|null} the client, or null for another
+     *     backend, and the bucket
+     */
+    private static function parseLockConnection(#[\SensitiveParameter] mixed $connection, ?string $bucket): array
+    {
+        if (self::isCoatcheckDsn($connection)) {
+            [$address, $query] = self::splitDsn($connection);
+            $bucket = $query['bucket'] ?? $bucket;
+            unset($query['bucket']);
+            $connection = Client::connect($address, $query);
+        }
+        $client = self::createClient($connection);
+        if ($client !== null && $bucket === null) {
+            throw new \InvalidArgumentException(self::MISSING_LOCK_BUCKET);
+        }
+        return [$client, $bucket];
     }
 
     /** Returns null if the connection belongs to another backend. */

@@ -12,6 +12,7 @@ use Coatcheck\Symfony\Command\LocksCommand;
 use Coatcheck\Symfony\Command\StatusCommand;
 use Coatcheck\Symfony\Contention\RouteListener;
 use Coatcheck\Symfony\Contention\WaitCollector;
+use Coatcheck\Symfony\DsnServiceFactory;
 use Coatcheck\Symfony\Lock\BoundCoatcheckStore;
 use Coatcheck\Symfony\Lock\CoatcheckStore;
 use Coatcheck\Symfony\Lock\SemaphoreStore;
@@ -45,10 +46,16 @@ use Symfony\Component\Semaphore\PersistingStoreInterface as SemaphoreStoreInterf
  */
 final class CoatcheckExtension extends Extension
 {
+    private const MISSING_CACHE_BUCKET = 'Cache pools in coatcheck require "coatcheck.cache.bucket" or '
+        . '"coatcheck.session.prefix". Set one to a name that is unique to this application, such as "shop".';
+
     /** @throws \Symfony\Component\Config\Definition\Exception\InvalidConfigurationException */
     public function load(array $configs, ContainerBuilder $container): void
     {
         $config = $this->processConfiguration(new Configuration(), $configs);
+        // Symfony's own default, the project directory, is /app in the containers of many applications.
+        $config['cache']['bucket'] ??= $config['session']['prefix'];
+        $config['lock']['bucket'] ??= $config['session']['prefix'];
         $client = new Reference('coatcheck.client');
         $container->register('coatcheck.client', Client::class)
             ->setFactory([Client::class, 'connect'])->addArgument($config['dsn']);
@@ -68,7 +75,9 @@ final class CoatcheckExtension extends Extension
             }
         }
         if (interface_exists(SemaphoreStoreInterface::class)) {
-            $container->register('coatcheck.semaphore.store', SemaphoreStore::class)->addArgument($client);
+            $container->register('coatcheck.semaphore.store', SemaphoreStore::class)
+                ->setFactory([DsnServiceFactory::class, 'createSemaphoreStore'])
+                ->setArguments([$config['lock']['bucket'], $client]);
         }
         if (class_exists(AbstractAdapter::class)) {
             ['bucket' => $bucket, 'max_lifetime' => $maxLifetime] = $config['cache'];
@@ -78,6 +87,26 @@ final class CoatcheckExtension extends Extension
         self::addLocks($container, $config['lock']);
         if (class_exists(AbstractSessionHandler::class)) {
             self::addSessions($container, $config['session']['prefix']);
+        }
+        if ($config['cache']['bucket'] === null) {
+            $adapters = ['cache.adapter.coatcheck', 'cache.adapter.coatcheck_tag_aware'];
+            self::rejectIfUsed($container, $adapters, self::MISSING_CACHE_BUCKET);
+        }
+        if ($config['lock']['bucket'] === null) {
+            $stores = ['coatcheck.lock.store', 'coatcheck.lock.bound_store', 'coatcheck.semaphore.store'];
+            self::rejectIfUsed($container, $stores, DsnServiceFactory::MISSING_LOCK_BUCKET);
+        }
+    }
+
+    /**
+     * The container reports the error of a service only if that service is used.
+     *
+     * @param list<string> $ids
+     */
+    private static function rejectIfUsed(ContainerBuilder $container, array $ids, string $error): void
+    {
+        foreach (array_filter($ids, $container->hasDefinition(...)) as $id) {
+            $container->getDefinition($id)->addError($error);
         }
     }
 
@@ -119,6 +148,7 @@ final class CoatcheckExtension extends Extension
         ['initial_ttl' => $initialTtl, 'max_wait' => $maxWait, 'bucket' => $bucket] = $config;
         $container->setParameter('coatcheck.lock.default', $config['default'] && class_exists(LockFactory::class));
         $container->setParameter('coatcheck.lock.arguments', [$initialTtl, $maxWait, $bucket]);
+        $container->setParameter('coatcheck.lock.bucket', $bucket);
         if (!class_exists(LockFactory::class)) {
             return;
         }

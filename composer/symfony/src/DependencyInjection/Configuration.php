@@ -4,7 +4,6 @@ declare(strict_types=1);
 
 namespace Coatcheck\Symfony\DependencyInjection;
 
-use Coatcheck\Symfony\Cache\CoatcheckAdapter;
 use Coatcheck\Symfony\Cache\CoatcheckTagAwareAdapter;
 use Symfony\Component\Config\Definition\Builder\ArrayNodeDefinition;
 use Symfony\Component\Config\Definition\Builder\TreeBuilder;
@@ -30,8 +29,8 @@ final class Configuration implements ConfigurationInterface
     {
         $section = self::createSection('cache');
         $section->children()->scalarNode('bucket')
-            ->info('Bucket name prefix. Must be unique among the applications that share a daemon.')
-            ->defaultValue(CoatcheckAdapter::DEFAULT_BUCKET)->cannotBeEmpty();
+            ->info('Bucket name prefix. Must be unique among the applications that share a daemon; default: session.prefix.')
+            ->defaultNull();
         $section->children()->integerNode('max_lifetime')
             ->info('Maximum lifetime of an item in a tag-aware pool, in seconds.')
             ->defaultValue(CoatcheckTagAwareAdapter::DEFAULT_MAX_LIFETIME)->min(1);
@@ -55,7 +54,9 @@ final class Configuration implements ConfigurationInterface
                 ->thenInvalid('Expected a number of seconds or null, got %s.')
             ->end();
         $section->children()->scalarNode('bucket')
-            ->info('Namespace for lock names, to isolate applications that share a daemon.')->defaultValue('');
+            ->info('Namespace for locks and semaphores. Must be unique among the applications that share a daemon; '
+                . 'default: session.prefix.')
+            ->defaultNull();
         return $section;
     }
 

@@ -39,7 +39,11 @@ final class FrameworkPass implements CompilerPassInterface
         foreach ($container->getDefinitions() as $definition) {
             match ($definition->getFactory()) {
                 [AbstractAdapter::class, 'createConnection'] => self::replaceFactory($definition, 'createCacheConnection'),
-                [SemaphoreStoreFactory::class, 'createStore'] => self::replaceFactory($definition, 'createSemaphoreStore'),
+                [SemaphoreStoreFactory::class, 'createStore'] => self::replaceFactory(
+                    $definition,
+                    'createSemaphoreStore',
+                    ['%coatcheck.lock.bucket%'],
+                ),
                 [LockStoreFactory::class, 'createStore'] => self::replaceFactory(
                     $definition,
                     'createLockStore',

@@ -38,6 +38,8 @@ final class CoatcheckBundleTest extends TestCase
 {
     use ClientTestTrait;
 
+    private const WITHOUT_SESSION_PREFIX = ['session' => [], 'cache' => ['bucket' => 'shop'], 'lock' => ['bucket' => 'shop']];
+
     private string $directory;
     private ?KernelInterface $kernel = null;
 
@@ -137,7 +139,7 @@ final class CoatcheckBundleTest extends TestCase
         $lock = $container->get(Consumer::class)->locks->createLock($name);
 
         self::assertTrue($lock->acquire());
-        self::assertNotNull(self::client()->lockInfo($name));
+        self::assertNotNull(self::client()->lockInfo($name, '', 'shop'));
         $lock->release();
         self::assertSame($container->get('test.lock.factory'), $container->get(Consumer::class)->locks);
     }
@@ -148,13 +150,13 @@ final class CoatcheckBundleTest extends TestCase
         $name = self::uniqueName();
         $lock = $container->get(Consumer::class)->locks->createLock($name);
         $lock->acquire();
-        self::assertNull(self::client()->lockInfo($name));
+        self::assertNull(self::client()->lockInfo($name, '', 'shop'));
         $lock->release();
 
         self::assertInstanceOf(BoundCoatcheckStore::class, $container->get('test.bound_store'));
         $coatcheckLock = $container->get('test.factory')->createLock($name);
         self::assertTrue($coatcheckLock->acquire());
-        self::assertNotNull(self::client()->lockInfo($name));
+        self::assertNotNull(self::client()->lockInfo($name, '', 'shop'));
         $coatcheckLock->release();
     }
 
@@ -173,7 +175,7 @@ final class CoatcheckBundleTest extends TestCase
         $name = self::uniqueName();
         $lock = $container->get('test.lock.invoice')->createLock($name);
         self::assertTrue($lock->acquire());
-        self::assertNotNull(self::client()->lockInfo($name));
+        self::assertNotNull(self::client()->lockInfo($name, '', 'shop'));
         foreach (['coatcheck:status' => 'uptime_ms', 'coatcheck:locks' => $name] as $command => $text) {
             $tester = new CommandTester((new Application($this->kernel))->find($command));
             self::assertSame(0, $tester->execute([]));
@@ -182,7 +184,7 @@ final class CoatcheckBundleTest extends TestCase
         $lock->release();
         $other = $container->get('test.lock.factory')->createLock($name);
         self::assertTrue($other->acquire(), 'other DSNs must be delegated to Symfony');
-        self::assertNull(self::client()->lockInfo($name));
+        self::assertNull(self::client()->lockInfo($name, '', 'shop'));
     }
 
     public function testSessionDsnAcceptsOptionsAndHonorsRouteLockingMode(): void
@@ -279,7 +281,7 @@ final class CoatcheckBundleTest extends TestCase
         if (!$compiles) {
             $this->expectExceptionMessage('require "coatcheck.session.prefix"');
         }
-        $container = $this->boot(['session' => []], ['session' => [
+        $container = $this->boot(self::WITHOUT_SESSION_PREFIX, ['session' => [
             'handler_id' => $handlerId, 'storage_factory_id' => 'session.storage.factory.native',
         ]]);
         self::assertTrue($container->has('test.session_handler'));
@@ -287,7 +289,7 @@ final class CoatcheckBundleTest extends TestCase
 
     public function testDsnFromEnvironmentRequiresPrefixAtRuntime(): void
     {
-        $container = $this->boot(['session' => []], ['session' => [
+        $container = $this->boot(self::WITHOUT_SESSION_PREFIX, ['session' => [
             'handler_id' => '%env(COATCHECK_TEST_DSN)%', 'storage_factory_id' => 'session.storage.factory.native',
         ]]);
         $_SERVER['COATCHECK_TEST_DSN'] = 'coatcheck:///run/coatcheck.sock';
@@ -335,8 +337,8 @@ final class CoatcheckBundleTest extends TestCase
     {
         $defaults = [
             'dsn' => null,
-            'cache' => ['bucket' => 'cache', 'max_lifetime' => 8640000, 'non_evictable_pools' => []],
-            'lock' => ['default' => false, 'initial_ttl' => 300.0, 'max_wait' => null, 'bucket' => ''],
+            'cache' => ['bucket' => null, 'max_lifetime' => 8640000, 'non_evictable_pools' => []],
+            'lock' => ['default' => false, 'initial_ttl' => 300.0, 'max_wait' => null, 'bucket' => null],
             'session' => [
                 'prefix' => null, 'ttl' => null, 'locking' => null, 'lock_lease' => null, 'lock_wait' => null,
                 'lock_failure' => null, 'label_key' => null, 'merge_keys' => [], 'firewall_contexts' => null,

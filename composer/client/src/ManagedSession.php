@@ -295,8 +295,8 @@ final class ManagedSession
     /** @return array<string, mixed> */
     private function commitParams(?string $data, ?string $label, bool $release): array
     {
-        $token = $this->opened?->isLocked ? $this->token : '';
-        $session = SessionParams::identify($this->id, $this->options->prefix, $token, $this->copy);
+        // A write after the release is an unlocked one, so that later lock holders do not supersede it.
+        $session = SessionParams::identify($this->id, $this->options->prefix, $this->usableToken(), $this->copy);
         $ttlMs = Duration::ttlToMs($this->options->ttlSeconds(), 'ttl');
         return SessionParams::commit($session, $this->fencingToken, $ttlMs, $data, $label, $release)
             + ['revision' => $this->revision]

@@ -19,6 +19,7 @@ use Coatcheck\Laravel\Tests\Support\TimedJob;
 use Illuminate\Cache\RateLimiter;
 use Illuminate\Cache\Repository;
 use Illuminate\Contracts\Debug\ExceptionHandler;
+use Illuminate\Encryption\Encrypter;
 use Illuminate\Foundation\Application;
 use Illuminate\Http\Request;
 use Illuminate\Http\Response;
@@ -346,6 +347,51 @@ final class DifferentialTest extends LaravelTestCase
         });
     }
 
+    /** @return array<string, array{bool}> */
+    public static function provideEncryption(): array
+    {
+        return ['plain' => [false], 'encrypted' => [true]];
+    }
+
+    /** @dataProvider provideEncryption */
+    #[DataProvider('provideEncryption')]
+    public function testWritesAfterEarlySaveSurviveReaders(bool $isEncrypted): void
+    {
+        foreach (['redis', 'coatcheck'] as $driver) {
+            $action = $this->createUnblockedHost($driver, 0, $isEncrypted);
+            $poller = $this->createUnblockedHost($driver, 1, $isEncrypted);
+            $id = bin2hex(random_bytes(20));
+            $poll = static fn () => self::serveUnblocked($poller, $id, static fn (Store $session) => $session->get('progress'));
+            $seen = [];
+            self::serveUnblocked($action, $id, static function (Store $session) use ($poll, &$seen): void {
+                foreach ([10, 20, 30] as $progress) {
+                    $session->put('progress', $progress);
+                    $session->save();
+                    $seen[] = $poll();
+                }
+                $session->put('progress', 'done');
+            });
+            self::assertSame([10, 20, 30, 'done'], [...$seen, $poll()], $driver);
+        }
+        self::assertSame([], $this->log->lines);
+    }
+
+    public function testWriteAfterEarlySaveSurvivesNavigation(): void
+    {
+        foreach (['redis', 'coatcheck'] as $driver) {
+            $action = $this->createUnblockedHost($driver, 0);
+            $page = $this->createUnblockedHost($driver, 1);
+            $id = bin2hex(random_bytes(20));
+            self::serveUnblocked($action, $id, static function (Store $session) use ($page, $id): void {
+                $session->save();
+                self::serveUnblocked($page, $id, static fn (Store $other) => $other->setPreviousUrl('/page'));
+                $session->put('result', 42);
+            });
+            self::assertSame(42, self::serveUnblocked($page, $id, static fn (Store $session) => $session->get('result')), $driver);
+        }
+        self::assertSame([], $this->log->lines);
+    }
+
     public function testDefaultPrefixSharesSessionsExactlyWhenRedisDoes(): void
     {
         $connection = ['host' => self::redisSocket(), 'port' => 0];
@@ -546,11 +592,34 @@ final class DifferentialTest extends LaravelTestCase
         return $app;
     }
 
-    /** Serves a request, resetting the session store as Octane does, and returns the action's result. */
+    /** Creates a host on which Redis does not lock sessions, and our driver throws instead of waiting. */
+    private function createUnblockedHost(string $driver, int $number, bool $isEncrypted = false): Application
+    {
+        $app = $this->createHost($driver, $number, [
+            'session.block' => false,
+            'session.encrypt' => $isEncrypted,
+            'coatcheck.session.lock_wait' => 0,
+            'coatcheck.session.lock_failure' => 'fail',
+        ]);
+        $app->instance('encrypter', new Encrypter(str_repeat('k', 16), 'AES-128-CBC'));
+        return $app;
+    }
+
     private static function serve(Application $app, string $id, \Closure $action): mixed
     {
+        return self::serveRoute($app, (new Route('POST', '/', []))->block(0, 60), $id, $action);
+    }
+
+    private static function serveUnblocked(Application $app, string $id, \Closure $action): mixed
+    {
+        return self::serveRoute($app, new Route('POST', '/', []), $id, $action);
+    }
+
+    /** Serves a request, resetting the session store as Octane does, and returns the action's result. */
+    private static function serveRoute(Application $app, Route $route, string $id, \Closure $action): mixed
+    {
         $request = Request::create('/', 'POST', [], ['laravel_session' => $id]);
-        $request->setRouteResolver(static fn () => (new Route('POST', '/', []))->block(0, 60));
+        $request->setRouteResolver(static fn () => $route);
         $app->instance('request', $request);
         $app->make('session')->driver()->flush();
         $app->make(StartSession::class)->handle($request, static function (Request $request) use ($action, &$result) {

@@ -7,6 +7,8 @@ namespace Coatcheck\Laravel\Tests;
 use Coatcheck\BusyException;
 use Coatcheck\Client\Client;
 use Coatcheck\Client\SessionOptions;
+use Coatcheck\Client\Tests\Support\ChildProcess;
+use Coatcheck\Client\Tests\Support\Daemon;
 use Coatcheck\Client\Tests\Support\SessionHandlerContract;
 use Coatcheck\Client\Tests\Support\Thrown;
 use Coatcheck\Laravel\Session\CoatcheckSessionHandler;
@@ -96,13 +98,30 @@ final class SessionHandlerTest extends SessionHandlerContract
         $handler->endRequest();
         self::assertTrue($handler->write($this->id, 'late'), 'no other request has intervened');
         $other = $this->createLockHolder();
-        self::assertFalse($handler->write($this->id, 'while it is held'));
+        self::assertTrue($handler->write($this->id, 'while it is held'), 'the holder has changed nothing yet');
         $other->write($this->id, 'concurrent write');
         $handler->endRequest();
         self::assertFalse($handler->write($this->id, 'stale'));
-        self::assertStringContainsString('"reason":"superseded"', $this->log->lines[1]);
+        self::assertStringContainsString('"reason":"conflict"', $this->log->lines[0]);
         self::assertSame('concurrent write', $handler->read($this->id), 'the next request must read current data');
         self::assertTrue($handler->write($this->id, 'next'));
+    }
+
+    public function testLateSaveOfWaiterDoesNotResurrectDestroyedSession(): void
+    {
+        $this->store('logged in');
+        $holder = $this->createLockHolder();
+        $waiter = ChildProcess::fork(function (): string {
+            $handler = $this->createHandlerWith(self::client());
+            $data = $handler->read($this->id);
+            $handler->write($this->id, 'early');
+            $handler->write($this->id, 'late');
+            return $data;
+        });
+        Daemon::eventually('the request is waiting', fn () => $this->findLock()['waiters'] === 1);
+        $holder->destroy($this->id);
+        self::assertSame('logged in', $waiter->wait());
+        self::assertFalse(self::client()->sessionExists($this->id));
     }
 
     public function testWriteDoesNotResurrectDestroyedSession(): void

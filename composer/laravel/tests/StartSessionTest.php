@@ -110,7 +110,7 @@ final class StartSessionTest extends LaravelTestCase
         });
         $this->handle($app, $this->request($id), static fn (Store $session) => $session->put('n', 2));
         $app->terminate();
-        self::assertStringContainsString('"reason":"superseded"', $this->log->lines[0]);
+        self::assertStringContainsString('"reason":"conflict"', $this->log->lines[0]);
         $this->serve($id, static fn (Store $session) => self::assertSame(3, $session->get('n')));
     }
 

@@ -17,6 +17,7 @@ use Coatcheck\Laravel\Session\CurrentRequest;
 use Coatcheck\Laravel\Session\DefaultPrefix;
 use Coatcheck\Laravel\Session\Labeler;
 use Coatcheck\Laravel\Session\Payload;
+use Coatcheck\Laravel\Session\RequestTracker;
 use Illuminate\Cache\CacheManager;
 use Illuminate\Cache\RateLimiter;
 use Illuminate\Console\Scheduling\EventMutex as SchedulerMutex;
@@ -51,7 +52,12 @@ final class CoatcheckServiceProvider extends ServiceProvider
             $config->get('coatcheck.session.guard') ?? $config->get('auth.defaults.guard', 'web'),
             $config->get('coatcheck.session.label_key'),
         );
-        $this->app->singleton(CoatcheckSessionHandler::class, static fn ($app) => self::createSessionHandler($app, $labeler));
+        // Not a service, so that Octane's clones of the application share it.
+        $tracker = new RequestTracker($this->app);
+        $this->app->singleton(
+            CoatcheckSessionHandler::class,
+            static fn ($app) => self::createSessionHandler($app, $labeler, $tracker),
+        );
         $this->app->bindIf(SchedulerMutex::class, EventMutex::class);
         // Laravel rebinds the driver closures to its managers, so they must not be static.
         $this->callAfterResolving('cache', static function (CacheManager $cache): void {
@@ -125,7 +131,7 @@ final class CoatcheckServiceProvider extends ServiceProvider
         return $repository;
     }
 
-    private static function createSessionHandler(mixed $app, Labeler $labeler): CoatcheckSessionHandler
+    private static function createSessionHandler(mixed $app, Labeler $labeler, RequestTracker $tracker): CoatcheckSessionHandler
     {
         $config = $app->make('config');
         $settings = $config->get('coatcheck.session', []);
@@ -136,7 +142,7 @@ final class CoatcheckServiceProvider extends ServiceProvider
         return new CoatcheckSessionHandler(
             $app->make(ClientRegistry::class)->get(),
             new SessionOptions(array_intersect_key($settings, SessionOptions::DEFAULTS)),
-            new CurrentRequest($settings['read_only'] ?? [], $settings['merge'] ?? []),
+            new CurrentRequest($settings['read_only'] ?? [], $settings['merge'] ?? [], $tracker),
             $app->make('log'),
             new Payload(
                 $config->get('session.serialization', 'php'),

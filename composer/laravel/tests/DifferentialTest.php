@@ -21,6 +21,7 @@ use Illuminate\Cache\Repository;
 use Illuminate\Contracts\Debug\ExceptionHandler;
 use Illuminate\Encryption\Encrypter;
 use Illuminate\Foundation\Application;
+use Illuminate\Foundation\Bootstrap\SetRequestForConsole;
 use Illuminate\Http\Request;
 use Illuminate\Http\Response;
 use Illuminate\Queue\Connectors\ConnectorInterface;
@@ -388,6 +389,28 @@ final class DifferentialTest extends LaravelTestCase
                 $session->put('result', 42);
             });
             self::assertSame(42, self::serveUnblocked($page, $id, static fn (Store $session) => $session->get('result')), $driver);
+        }
+        self::assertSame([], $this->log->lines);
+    }
+
+    public function testServerThatReadsASessionDoesNotLockTheVisitorOut(): void
+    {
+        foreach (['redis', 'coatcheck'] as $driver) {
+            $web = $this->createUnblockedHost($driver, 0);
+            $id = bin2hex(random_bytes(20));
+            self::serveUnblocked($web, $id, static fn (Store $session) => $session->put('name', 'Anne'));
+
+            $server = $this->createUnblockedHost($driver, 1);
+            (new SetRequestForConsole())->bootstrap($server);
+            $connection = $server->make('session')->driver();
+            $connection->setId($id);
+            $connection->start();
+            self::assertSame('Anne', $connection->get('name'), $driver);
+            self::serveUnblocked($web, $id, static fn (Store $session) => $session->setPreviousUrl('/page'));
+
+            $connection->put('online', true);
+            $connection->save();
+            self::assertTrue(self::serveUnblocked($web, $id, static fn (Store $session) => $session->get('online')), $driver);
         }
         self::assertSame([], $this->log->lines);
     }

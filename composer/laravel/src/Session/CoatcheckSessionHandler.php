@@ -30,8 +30,9 @@ use Symfony\Component\HttpFoundation\Response;
  * Guarantees:
  * - A failed read throws; it never yields an empty session.
  * - A write is rejected and logged if the session was destroyed or acquired by another request
- *   since it was read. The response is still sent. This also covers saves after the lock has been
- *   released, such as those from a terminating callback.
+ *   since it was read. The response is still sent.
+ * - A write without the lock, after an earlier save or outside an HTTP request, is rejected and
+ *   logged if it conflicts with a change that another request has made since.
  * - The lock is released as soon as the process exits.
  * - Data is tracked by ID and never moves between IDs, so a worker can reuse the handler.
  */
@@ -118,6 +119,7 @@ final class CoatcheckSessionHandler implements \SessionHandlerInterface, Existen
         }
         $opened = $session->open(match (true) {
             $isReadOnly => SessionOptions::UNLOCKED,
+            $this->request->isAbsent() => $this->options->lockingOutsideRequest(),
             $this->request->usesMergeMode() => SessionOptions::MERGE,
             default => null,
         });

@@ -23,9 +23,19 @@ final class CurrentRequest
     /**
      * @param list<string> $readOnlyPaths Request::is() patterns
      * @param list<string> $mergePaths Request::is() patterns
+     * @param RequestTracker|null $tracker null if sessions are only used in HTTP requests
      */
-    public function __construct(private readonly array $readOnlyPaths = [], private readonly array $mergePaths = [])
+    public function __construct(
+        private readonly array $readOnlyPaths = [],
+        private readonly array $mergePaths = [],
+        private readonly ?RequestTracker $tracker = null,
+    ) {
+    }
+
+    /** Reports whether the application is handling no HTTP request, as in a command. */
+    public function isAbsent(): bool
     {
+        return $this->tracker !== null && !$this->tracker->isHandlingRequest();
     }
 
     public function isReadOnly(): bool

@@ -15,6 +15,7 @@ use Illuminate\Cache\Repository as Cache;
 use Illuminate\Config\Repository as Config;
 use Illuminate\Filesystem\Filesystem;
 use Illuminate\Foundation\Application;
+use Illuminate\Session\Middleware\StartSession;
 use Illuminate\Session\SessionServiceProvider;
 use Illuminate\Support\Facades\Facade;
 use PHPUnit\Framework\TestCase;
@@ -110,6 +111,8 @@ abstract class LaravelTestCase extends TestCase
     /** Returns the session handler of a new application, to simulate a concurrent request. */
     protected function handler(array $config = []): CoatcheckSessionHandler
     {
-        return $this->createApplication($config)->make(CoatcheckSessionHandler::class);
+        $app = $this->createApplication($config);
+        $app->make(StartSession::class); // begins the request
+        return $app->make(CoatcheckSessionHandler::class);
     }
 }

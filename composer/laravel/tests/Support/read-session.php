@@ -1,7 +1,7 @@
 <?php
 
 /**
- * Reads the session $argv[1] with the package's default configuration, and prints the outcome.
+ * Reads the session $argv[1] in a request with the default configuration, and prints the outcome.
  * $argv[2] holds overrides of coatcheck.session as JSON.
  */
 
@@ -11,6 +11,9 @@ use Coatcheck\Laravel\CoatcheckServiceProvider;
 use Coatcheck\Laravel\Session\CoatcheckSessionHandler;
 use Illuminate\Config\Repository as Config;
 use Illuminate\Foundation\Application;
+use Illuminate\Http\Request;
+use Illuminate\Routing\Events\RouteMatched;
+use Illuminate\Routing\Route;
 use Psr\Log\NullLogger;
 
 require dirname(__DIR__) . '/autoload.php';
@@ -22,6 +25,7 @@ $app->register(CoatcheckServiceProvider::class);
 foreach (json_decode($argv[2], true) as $name => $value) {
     $app->make('config')->set("coatcheck.session.$name", $value);
 }
+$app->make('events')->dispatch(new RouteMatched(new Route('GET', '/', []), Request::create('/')));
 try {
     $app->make(CoatcheckSessionHandler::class)->read($argv[1]);
     echo 'continued';

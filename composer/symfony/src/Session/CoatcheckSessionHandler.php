@@ -28,6 +28,7 @@ use Symfony\Component\HttpFoundation\Session\Storage\Handler\AbstractSessionHand
  *   since it was read.
  * - A failed read throws; it never yields an empty session.
  * - The lock is released as soon as the process exits.
+ * - A read takes no lock while the request stack is empty, and a later write is conditional.
  * - Every write labels the session with its user; see SessionRegistry.
  */
 final class CoatcheckSessionHandler extends AbstractSessionHandler
@@ -233,14 +234,22 @@ final class CoatcheckSessionHandler extends AbstractSessionHandler
             $this->close(); // releases an ID that strict mode rejected
             $this->session = $this->createSession($id);
         }
-        // A route can override the locking mode with the _session_locking attribute.
-        $mode = $this->requests?->getMainRequest()?->attributes->get('_session_locking');
-        $opened = $this->session->open($mode === null ? null : SessionOptions::parseLockingMode($mode));
+        $opened = $this->session->open($this->selectLockingMode());
         if ($this->session->lacksLock()) {
             $this->logLockTimeout($id, $opened);
         }
         $this->lastError = null;
         return $opened;
+    }
+
+    private function selectLockingMode(): string
+    {
+        $request = $this->requests?->getMainRequest();
+        if ($this->requests !== null && $request === null) {
+            return $this->options->lockingOutsideRequest();
+        }
+        // A route can override the locking mode with the _session_locking attribute.
+        return SessionOptions::parseLockingMode($request?->attributes->get('_session_locking') ?? $this->options->locking);
     }
 
     /** MigratingSessionHandler writes without reading first, but a write needs a fencing token. */

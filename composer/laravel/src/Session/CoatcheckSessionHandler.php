@@ -251,12 +251,12 @@ final class CoatcheckSessionHandler implements \SessionHandlerInterface, Existen
             // Discarded changes must not affect the label.
             $label = $this->payload->equalsExceptBookkeeping($data, $session->data) ? $label : null;
         }
-        if ($session->isReadonly || $this->payload->equals($data, $session->data)) {
+        $difference = $session->isReadonly ? Difference::None : $this->payload->compare($data, $session->data);
+        if ($difference === Difference::None) {
             $data = $session->data; // only extends the lifetime
         }
-        $isBookkeeping = $data === $session->data || $this->payload->equalsExceptNavigation($data, $session->data);
         try {
-            $session->commit($data, $label, isBookkeeping: $isBookkeeping);
+            $session->commit($data, $label, isBookkeeping: $difference === Difference::Navigation);
         } catch (RefusedException $e) {
             if ($e->getReason() === 'destroyed') {
                 $this->isStale[$session->id] = true;

@@ -15,9 +15,10 @@ use Illuminate\Contracts\Encryption\Encrypter;
 final class Payload
 {
     /** The keys that Laravel maintains on its own. They are always merge keys. */
-    public const BOOKKEEPING_KEYS = ['_token', ...self::NAVIGATION_KEYS];
+    public const BOOKKEEPING_KEYS = ['_token', '_previous', '_flash'];
 
-    private const NAVIGATION_KEYS = ['_previous', '_flash'];
+    /** Matches a pair of braces that contains at most one more level, as _flash does. */
+    private const ARRAY_BODY = '\{(?:[^{}]++|\{[^{}]*+\})*+\}';
 
     /**
      * @param string $serialization the value of session.serialization: "php" or "json"
@@ -39,25 +40,36 @@ final class Payload
         };
     }
 
-    /** Compares plaintexts, because encryption is randomized. */
-    public function equals(string $a, string $b): bool
+    /** Runs on every write, so it does not decode the payloads. */
+    public function compare(string $a, string $b): Difference
     {
-        return $this->decrypt($a) === $this->decrypt($b);
+        // Encryption is randomized, so only plaintexts can be compared.
+        $a = $this->decrypt($a);
+        $b = $this->decrypt($b);
+        return match (true) {
+            $a === $b => Difference::None,
+            $this->omitNavigation($a) === $this->omitNavigation($b) => Difference::Navigation,
+            default => Difference::Data,
+        };
     }
 
     public function equalsExceptBookkeeping(string $a, string $b): bool
     {
-        return $this->omitKeys($a, self::BOOKKEEPING_KEYS) === $this->omitKeys($b, self::BOOKKEEPING_KEYS);
+        return $this->omitBookkeeping($a) === $this->omitBookkeeping($b);
     }
 
-    /** Reports whether a read-only route could discard the difference. A new CSRF token matters. */
-    public function equalsExceptNavigation(string $a, string $b): bool
+    /**
+     * Also omits nested entries with the same keys. That can only affect the contention report,
+     * never what is stored.
+     */
+    private function omitNavigation(string $plaintext): string
     {
-        return $this->omitKeys($a, self::NAVIGATION_KEYS) === $this->omitKeys($b, self::NAVIGATION_KEYS);
+        $entries = strstr($plaintext, '{') ?: $plaintext; // without PHP's count of the entries
+        $key = $this->serialization === 'json' ? ',"_(?:previous|flash)":' : 's:[69]:"_(?:previous|flash)";a:\d+:';
+        return preg_replace('/' . $key . self::ARRAY_BODY . '/', '', $entries) ?? $entries;
     }
 
-    /** @param list<string> $keys */
-    private function omitKeys(string $data, array $keys): string
+    private function omitBookkeeping(string $data): string
     {
         $data = $this->decrypt($data);
         $attributes = match (true) {
@@ -65,7 +77,7 @@ final class Payload
             $this->serialization === 'json' => json_decode($data, true),
             default => @unserialize($data, ['allowed_classes' => false]),
         };
-        return is_array($attributes) ? serialize(array_diff_key($attributes, array_flip($keys))) : $data;
+        return is_array($attributes) ? serialize(array_diff_key($attributes, array_flip(self::BOOKKEEPING_KEYS))) : $data;
     }
 
     private function decrypt(string $data): string

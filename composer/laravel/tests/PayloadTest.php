@@ -1,0 +1,55 @@
+<?php
+
+declare(strict_types=1);
+
+namespace Coatcheck\Laravel\Tests;
+
+use Coatcheck\Laravel\Session\Difference;
+use Coatcheck\Laravel\Session\Payload;
+use Illuminate\Encryption\Encrypter;
+use PHPUnit\Framework\Attributes\DataProvider;
+use PHPUnit\Framework\TestCase;
+
+final class PayloadTest extends TestCase
+{
+    private const STORED = [
+        '_token' => 'a', '_previous' => ['url' => '/a'], 'cart' => ['n' => 1], '_flash' => ['old' => ['status'], 'new' => []],
+    ];
+
+    /** @return array<string, array{array<string, mixed>, Difference}> changes to STORED, where null removes a key */
+    public static function provideChanges(): array
+    {
+        return [
+            'nothing' => [[], Difference::None],
+            'URL' => [['_previous' => ['url' => '/search?q="b";', 'route' => 'search']], Difference::Navigation],
+            'URL with braces' => [['_previous' => ['url' => '/{b}']], Difference::Navigation],
+            'no URL' => [['_previous' => null], Difference::Navigation],
+            'flashed keys' => [['_flash' => ['old' => [], 'new' => []]], Difference::Navigation],
+            'no flashed keys' => [['_flash' => null], Difference::Navigation],
+            'CSRF token' => [['_token' => 'b'], Difference::Data],
+            'value' => [['cart' => ['n' => 2]], Difference::Data],
+            'new key' => [['status' => 'saved'], Difference::Data],
+            'removed key' => [['cart' => null], Difference::Data],
+            'URL and value' => [['_previous' => ['url' => '/b'], 'cart' => ['n' => 2]], Difference::Data],
+            'unbalanced URL and value' => [['_previous' => ['url' => '/{'], 'cart' => ['n' => 2]], Difference::Data],
+        ];
+    }
+
+    /**
+     * @param array<string, mixed> $changes
+     *
+     * @dataProvider provideChanges
+     */
+    #[DataProvider('provideChanges')]
+    public function testCompareClassifiesChanges(array $changes, Difference $want): void
+    {
+        $changed = array_filter(array_replace(self::STORED, $changes));
+        $encrypter = new Encrypter(str_repeat('k', 16), 'AES-128-CBC');
+        foreach (['php' => serialize(...), 'json' => json_encode(...)] as $serialization => $encode) {
+            $plaintexts = [$encode($changed), $encode(self::STORED)];
+            self::assertSame($want, (new Payload($serialization))->compare(...$plaintexts), $serialization);
+            $ciphertexts = array_map($encrypter->encrypt(...), $plaintexts);
+            self::assertSame($want, (new Payload($serialization, $encrypter))->compare(...$ciphertexts), "encrypted $serialization");
+        }
+    }
+}

@@ -114,7 +114,7 @@ redis.session.lock_wait_time = 2000
 redis.session.lock_expire = 60`
 
 // commonIni applies to all backends. The redis and memcached extensions depend on igbinary and
-// msgpack.
+// msgpack, and Laravel on ctype and mbstring.
 const commonIni = `
 zend_extension = opcache.so
 extension = igbinary.so
@@ -122,6 +122,8 @@ extension = msgpack.so
 extension = redis.so
 extension = memcached.so
 extension = apcu.so
+extension = ctype.so
+extension = mbstring.so
 extension = EXTENSION
 apc.enable_cli = 1
 coatcheck.socket = COATCHECK

@@ -90,6 +90,27 @@ func (e *environment) runSessionSuite() {
 		baseline:    redisLocked,
 		measure:     e.measureBurst,
 	}, append([]backend{merging}, locking...))
+	e.runLaravelBenchmarks()
+}
+
+// runLaravelBenchmarks compares Laravel's session drivers. Both run with coatcheck's php.ini.
+func (e *environment) runLaravelBenchmarks() {
+	const redisDriver = "redis"
+	sockets := map[string]string{coatcheck: e.daemon.Socket(), redisDriver: e.redis}
+	drivers := []backend{{name: coatcheck, dir: e.backends[0].dir}, {name: redisDriver, dir: e.backends[0].dir}}
+	for _, kib := range []int{4, 100} {
+		for _, storage := range []string{"plain", "encrypted"} {
+			e.runBenchmark(benchmark{
+				name:        fmt.Sprintf("laravel, %d KiB, %s", kib, storage),
+				description: "booting an application, a request that changes its session, and terminating, in one PHP process",
+				metric:      "median, us",
+				baseline:    redisDriver,
+				measure: func(b backend, duration time.Duration) (sample, error) {
+					return b.measureScript(duration, "laravel.php", b.name, sockets[b.name], kib, storage)
+				},
+			}, drivers)
+		}
+	}
 }
 
 // measureScript runs a script that repeats an operation and reports the latency of each iteration.

@@ -7,9 +7,18 @@
 
 declare(strict_types=1);
 
+use Coatcheck\WordPress\Cli\CoatcheckCommand;
+use Coatcheck\WordPress\Installation;
 use Coatcheck\WordPress\ObjectCache;
 
 class_alias(ObjectCache::class, 'WP_Object_Cache');
+
+// WordPress cannot finish loading without the daemon, and on the core cache, a plugin's writes would
+// leave the daemon's entries stale. The status needs neither WordPress nor its plugins.
+if (Installation::isRunningCommand('status')) {
+    (new CoatcheckCommand(Installation::fromEnvironment()))->status();
+    WP_CLI::halt(0);
+}
 
 // WP-CLI's own command recognizes only a fixed list of object caches.
 if (defined('WP_CLI') && WP_CLI) {

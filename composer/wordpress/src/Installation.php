@@ -12,7 +12,7 @@ use Coatcheck\ExceptionInterface;
  */
 final class Installation
 {
-    /** Holds the site address for each default prefix. No installation's flush covers it. */
+    /** Holds the site address for each prefix. No installation's flush covers it. */
     private const OWNERS_BUCKET = 'wordpress:owners';
 
     public function __construct(
@@ -40,8 +40,14 @@ final class Installation
      */
     public static function shouldLoadCache(): bool
     {
+        return !self::isDisabled() && !self::isRunningCommand('disable');
+    }
+
+    /** Checks whether this process runs the given subcommand of `wp coatcheck`. */
+    public static function isRunningCommand(string $name): bool
+    {
         $command = defined('WP_CLI') && constant('WP_CLI') ? array_slice(\WP_CLI::get_runner()->arguments, 0, 2) : [];
-        return !self::isDisabled() && $command !== ['coatcheck', 'disable'];
+        return $command === ['coatcheck', $name];
     }
 
     /** Checks the COATCHECK_DISABLED constant. */
@@ -80,7 +86,7 @@ final class Installation
      * Runs an administrative action.
      *
      * @param string $action "enable", "disable", "flush" or "test"
-     * @param bool $force whether "enable" takes over a default prefix that another address uses
+     * @param bool $force whether "enable" takes over a prefix that another address uses
      * @return array{bool, string} a success flag and a message for the user
      */
     public function run(string $action, bool $force = false): array
@@ -125,9 +131,7 @@ final class Installation
     {
         $this->assertCanModifyFiles();
         $this->dropIn->assertNotForeign();
-        if ($this->settings->prefix === Settings::defaultPrefix()) {
-            $this->claimPrefix($force);
-        }
+        $this->claimPrefix($force);
         if ($this->state() === 'disabled') {
             $this->flush();
         }
@@ -136,7 +140,7 @@ final class Installation
     }
 
     /**
-     * Keeps sites on different database servers from sharing a default prefix. The address is not
+     * Keeps sites on different database servers from sharing a prefix. The address is not
      * part of the prefix, because hosts enabled before and after it changes would not share a cache.
      */
     private function claimPrefix(bool $force): void
@@ -144,11 +148,11 @@ final class Installation
         $address = self::readSiteAddress();
         $owners = $this->settings->client()->bucket(self::OWNERS_BUCKET);
         if ($force) {
-            $owners->set($this->settings->prefix, $address);
+            $owners->set($this->settings->bucketPrefix, $address);
             return;
         }
-        $owners->setnx($this->settings->prefix, $address);
-        $owner = $owners->get($this->settings->prefix);
+        $owners->setnx($this->settings->bucketPrefix, $address);
+        $owner = $owners->get($this->settings->bucketPrefix);
         if ($owner !== $address) {
             throw new \RuntimeException(
                 "$owner has the same database name and table prefix, and would share this site's cache. "
@@ -164,7 +168,7 @@ final class Installation
         $wpdb = $GLOBALS['wpdb'];
         $url = $wpdb->get_var("SELECT option_value FROM `{$wpdb->base_prefix}options` WHERE option_name = 'siteurl'");
         if (!is_string($url)) {
-            throw new \RuntimeException('Cannot read the option siteurl. Define COATCHECK_PREFIX in wp-config.php.');
+            throw new \RuntimeException('Cannot read the option siteurl. Check the database, and try again.');
         }
         return (string) preg_replace('~^https?://~', '', $url);
     }

@@ -54,7 +54,7 @@ final class Settings
     {
         return new self(
             dsn: self::constant('COATCHECK_DSN') ?: (string) getenv('COATCHECK_DSN') ?: Client::getDefaultSocket(),
-            prefix: self::constant('COATCHECK_PREFIX') ?: self::constant('WP_CACHE_KEY_SALT') ?: self::defaultPrefix(),
+            prefix: self::buildPrefix(),
             ignoredGroups: array_values((array) (defined('COATCHECK_IGNORED_GROUPS') ? constant('COATCHECK_IGNORED_GROUPS') : [])),
             maxLifetimeSeconds: max(0, (int) self::constant('COATCHECK_MAX_LIFETIME')),
             evictable: !defined('COATCHECK_EVICTABLE') || constant('COATCHECK_EVICTABLE'),
@@ -62,21 +62,22 @@ final class Settings
         );
     }
 
+    public function client(): ClientInterface
+    {
+        return Client::connect($this->dsn, $this->timeouts);
+    }
+
     /**
      * Returns a prefix on which all hosts of a site agree, whatever the database contains and however
-     * they spell DB_HOST.
+     * they spell DB_HOST. The constants only extend it, because a staging copy inherits them.
      */
-    public static function defaultPrefix(): string
+    private static function buildPrefix(): string
     {
         // Multisite changes $table_prefix to that of the current site. $wpdb does not exist yet if
         // advanced-cache.php loads the cache.
         $tablePrefix = $GLOBALS['wpdb']->base_prefix ?? $GLOBALS['table_prefix'] ?? '';
-        return self::constant('DB_NAME') . '/' . $tablePrefix;
-    }
-
-    public function client(): ClientInterface
-    {
-        return Client::connect($this->dsn, $this->timeouts);
+        $salt = self::constant('COATCHECK_PREFIX') ?: self::constant('WP_CACHE_KEY_SALT');
+        return self::constant('DB_NAME') . "/$tablePrefix/$salt";
     }
 
     private static function constant(string $name): string

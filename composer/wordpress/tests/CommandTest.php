@@ -66,7 +66,7 @@ final class CommandTest extends CacheTestCase
         self::assertFileDoesNotExist($this->target);
     }
 
-    public function testDefaultPrefixIsSameOnAllSitesOfNetwork(): void
+    public function testPrefixIsSameOnAllSitesOfNetwork(): void
     {
         $GLOBALS['table_prefix'] = 'wp_';
         $mainPrefix = Settings::fromEnvironment()->prefix;
@@ -76,10 +76,8 @@ final class CommandTest extends CacheTestCase
         self::assertNotSame($mainPrefix, Settings::fromEnvironment()->prefix);
     }
 
-    public function testEnableRejectsDefaultPrefixOfAnotherSite(): void
+    public function testEnableRejectsPrefixOfAnotherSite(): void
     {
-        $GLOBALS['wpdb']->base_prefix = $this->prefix;
-        $this->prefix = Settings::fromEnvironment()->prefix;
         self::assertStringStartsWith('success: ', $this->runCommand('enable'));
         $this->runCommand('flush');
         $this->request()->set('key', 'value');

@@ -83,7 +83,8 @@ final class DropInTest extends CacheTestCase
     public function testIgnoredGroupsAndMaxLifetimeAreApplied(): void
     {
         $this->dropIn->install();
-        $constants = ['COATCHECK_IGNORED_GROUPS' => ['ignored'], 'COATCHECK_MAX_LIFETIME' => 60, 'COATCHECK_PREFIX' => $this->prefix];
+        $constants = ['COATCHECK_IGNORED_GROUPS' => ['ignored'], 'COATCHECK_MAX_LIFETIME' => 60, 'DB_NAME' => $this->prefix];
+        $this->prefix = $this->runScenario('prefix', constants: $constants);
         $this->runScenario('set', constants: $constants);
         self::assertSame(['value', false], $this->runScenario('get', constants: $constants));
         self::assertEqualsWithDelta(60_000, $this->bucketOf('default')->pttl('all:key'), 30_000);
@@ -105,12 +106,26 @@ final class DropInTest extends CacheTestCase
         self::assertSame([false, false], $this->runScenario('get', constants: ['COATCHECK_PREFIX' => $this->prefix] + $site));
     }
 
+    public function testCopyWithSameSaltOrPrefixConstantHasOwnCache(): void
+    {
+        $this->dropIn->install();
+        foreach (['WP_CACHE_KEY_SALT', 'COATCHECK_PREFIX'] as $name) {
+            $site = [$name => "$name of $this->prefix"];
+            $this->runScenario('set', constants: $site);
+            self::assertSame(['value', 'value'], $this->runScenario('get', constants: $site), $name);
+            foreach (['DB_NAME', 'TEST_TABLE_PREFIX', $name] as $changed) {
+                $copy = [$changed => 'staging'] + $site;
+                self::assertSame([false, false], $this->runScenario('get', constants: $copy), "$name, other $changed");
+            }
+        }
+    }
+
     public function testPrefixConstantReplacesSalt(): void
     {
         copy(self::SOURCE, $this->dropIn->target);
-        $salt = ['WP_CACHE_KEY_SALT' => 'salt'];
-        self::assertSame('salt', $this->runScenario('prefix', constants: $salt));
-        self::assertSame('shop', $this->runScenario('prefix', constants: ['COATCHECK_PREFIX' => 'shop'] + $salt));
+        $salt = ['WP_CACHE_KEY_SALT' => 'salt', 'DB_NAME' => 'db'];
+        self::assertSame('db/wp_/salt', $this->runScenario('prefix', constants: $salt));
+        self::assertSame('db/wp_/shop', $this->runScenario('prefix', constants: ['COATCHECK_PREFIX' => 'shop'] + $salt));
     }
 
     /** @param array<string, mixed> $constants wp-config.php constants */

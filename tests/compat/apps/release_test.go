@@ -145,6 +145,7 @@ func followWordPressGuide(t *testing.T, extension string) {
 		ini              []string
 	}{
 		"unzip":      {commands: unzip},
+		"readme":     {commands: readCodeBlocks(t, "../../README.md", "### WordPress", "sh", 2)[0]},
 		"extension":  {commands: unzip, ini: []string{extension}},
 		"composer":   {commands: initialize + require + link},
 		"installers": {commands: initialize + require + move, config: readCodeBlocks(t, guide, "### With Composer", "php", 1)[0]},

@@ -23,6 +23,9 @@ var redisCacheOutcomes = map[string]string{
 	"the old password on the other host":   "rejected",
 	"wp cache get":                         "shared",
 
+	"the live site's name after a staging copy's changed": "Renamed",
+	"a staging copy's password on the live site":          "rejected",
+
 	"a page without the server":       "500",
 	"a wp command without the server": "failed",
 	"a graceful page":                 "200",
@@ -58,6 +61,7 @@ func (s wordpressFixture) checkAgainstRedisCache(t *testing.T) {
 	if got := a.mustRunWP("cache", "type"); got != "coatcheck" {
 		t.Errorf("wp cache type = %q, want coatcheck", got)
 	}
+	a.checkStatusCommand()
 	a.checkDisableWithoutDaemon()
 
 	limits := redisCacheQueries
@@ -98,6 +102,15 @@ func (s wordpressFixture) startTwoHosts(t *testing.T, name string, cfg siteConfi
 	return a, s.startHost(t, name, cfg)
 }
 
+// copyTablesToStaging is a PHP script that copies a site's tables to the prefix staging_.
+const copyTablesToStaging = `
+$db = new mysqli("localhost", "root", "", getenv("WORDPRESS_DATABASE"), 0, getenv("WORDPRESS_DATABASE_SOCKET"));
+foreach ($db->query("SHOW TABLES")->fetch_all() as [$table]) {
+	$copy = preg_replace("/^wp_/", "staging_", $table);
+	$db->query("CREATE TABLE $copy LIKE $table");
+	$db->query("INSERT INTO $copy SELECT * FROM $table");
+}`
+
 // observeOperations returns the outcomes of a plugin whose WP-CLI command has the given name, and
 // the queries per page.
 func observeOperations(a, b *wordpress, command, plugin string) (outcomes map[string]string, queries map[string]int) {
@@ -117,6 +130,16 @@ func observeOperations(a, b *wordpress, command, plugin string) (outcomes map[st
 	b.newBrowser().expectBody("/?probe=check-password&value=old", "accepted")
 	a.getPage("/?probe=set-password&value=new")
 	outcomes["the old password on the other host"] = b.getPage("/?probe=check-password&value=old")
+
+	b.runPHP("-r", copyTablesToStaging)
+	endStaging := b.setOverride("table-prefix", "staging_")
+	b.mustRunWP(command, "enable")
+	b.newBrowser().expectBody("/?probe=update&name=blogname&value=Staging", "updated")
+	b.getPage("/?probe=set-password&value=staging")
+	b.newBrowser().expectBody("/?probe=check-password&value=staging", "accepted")
+	outcomes["the live site's name after a staging copy's changed"] = a.getPage("/?probe=option&name=blogname")
+	outcomes["a staging copy's password on the live site"] = a.getPage("/?probe=check-password&value=staging")
+	endStaging()
 
 	restore := a.setOverride("socket", a.Path("missing"))
 	outcomes["a page without the server"] = a.getStatus("/")
@@ -179,6 +202,24 @@ func (w *wordpress) countQueries() map[string]int {
 	queries["an option update"] = count("/?probe=update&name=blogname&value=Renamed")
 	queries["/ after an option update"] = count("/")
 	return queries
+}
+
+// checkStatusCommand also verifies that no plugin runs, since its writes could bypass the cache.
+func (w *wordpress) checkStatusCommand() {
+	w.t.Helper()
+	plugin := filepath.Join(w.content, "mu-plugins/announce.php")
+	writeFile(w.t, plugin, "<?php echo 'a plugin ran';")
+	expectStatus := func(want string) {
+		output, err := w.runWP("coatcheck", "status")
+		if err != nil || !strings.HasPrefix(output, "Drop-in:  enabled") || !strings.Contains(output, want) {
+			w.t.Errorf("wp coatcheck status = %q, %v; want only a status, with %q", output, err, want)
+		}
+	}
+	expectStatus("Connection test passed")
+	restore := w.setOverride("socket", w.Path("missing"))
+	expectStatus("Daemon:   coatcheck at " + w.Path("missing"))
+	restore()
+	harness.Must(w.t, os.Remove(plugin))
 }
 
 func (w *wordpress) checkDisableWithoutDaemon() {

@@ -44,7 +44,7 @@ final class CoatcheckCommand
      * ## OPTIONS
      *
      * [--force]
-     * : Keep the default prefix after the site's address has changed.
+     * : Keep the prefix after the site's address has changed.
      *
      * @param list<string> $arguments
      * @param array<string, string|bool> $options

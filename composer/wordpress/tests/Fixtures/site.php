@@ -15,6 +15,7 @@ define('WPINC', 'wp-includes');
 foreach (json_decode((string) getenv('TEST_CONSTANTS'), true) ?? [] as $name => $value) {
     define($name, $value);
 }
+$table_prefix = defined('TEST_TABLE_PREFIX') ? TEST_TABLE_PREFIX : 'wp_';
 require __DIR__ . '/../Support/functions.php';
 
 set_exception_handler(static fn (Throwable $e) => print json_encode($e->getMessage()));

@@ -37,7 +37,12 @@ final class WP_CLI
     public static function error(string $message): never
     {
         self::line("Error: $message");
-        exit(1);
+        self::halt(1);
+    }
+
+    public static function halt(int $status): never
+    {
+        exit($status);
     }
 }
 

@@ -17,6 +17,7 @@ foreach (['AUTH', 'SECURE_AUTH', 'LOGGED_IN', 'NONCE'] as $name) {
     define("{$name}_KEY", "test $name key");
     define("{$name}_SALT", "test $name salt");
 }
+define('WP_CACHE_KEY_SALT', 'test cache salt'); // `wp config create` writes one
 
 define('WP_HTTP_BLOCK_EXTERNAL', true);
 define('DISABLE_WP_CRON', true);
@@ -45,6 +46,6 @@ if (is_file(__DIR__ . '/network')) {
     define('WP_SITEURL', "http://$host");
 }
 
-$table_prefix = 'wp_';
+$table_prefix = is_file(__DIR__ . '/table-prefix') ? file_get_contents(__DIR__ . '/table-prefix') : 'wp_';
 defined('ABSPATH') || define('ABSPATH', __DIR__ . '/');
 require_once ABSPATH . 'wp-settings.php';

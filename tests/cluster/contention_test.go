@@ -65,7 +65,7 @@ func TestContention_CombinesHolderAndWaiterOfDifferentAgents(t *testing.T) {
 		})
 	}
 	for _, d := range append([]*harness.Daemon{holderNode, waiterNode}, c.Servers...) {
-		awaitReport(d, "{[{export 1 1 {->readOnlySession()}}] []}")
+		awaitReport(d, "{[{export 1 1 {->mergeSession()}}] []}")
 	}
 
 	// A change on any node withdraws the suggestion.

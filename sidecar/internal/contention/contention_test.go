@@ -155,8 +155,8 @@ func TestEvents_ExpireAfterPeriod(t *testing.T) {
 
 func TestSuggestion_RequiresThatRouteNeverChangedSession(t *testing.T) {
 	for name, code := range map[string]string{
-		"":        "session_start(['read_and_close' => true]);",
-		"laravel": "->readOnlySession()",
+		"":        "session_write_close();",
+		"laravel": "->mergeSession()",
 		"symfony": "$request->getSession()->save();",
 	} {
 		f := newFixture()

@@ -30,14 +30,22 @@ func ParseFramework(name []byte) Framework {
 	return PlainPHP
 }
 
+// suggestion returns a line that leaves the route able to write. The report covers only one Period,
+// so it can miss a rare flash message or logout, which a read-only session would silently discard.
 func (f Framework) suggestion() *status.Suggestion {
 	switch f {
 	case Laravel:
-		return &status.Suggestion{Action: "Add this to the route's definition", Code: "->readOnlySession()"}
+		return &status.Suggestion{
+			Action: "Add this to the route (its writes are then rejected and logged if they overlap another write)",
+			Code:   "->mergeSession()",
+		}
 	case Symfony:
 		return &status.Suggestion{Action: "Close the session right after its last read", Code: "$request->getSession()->save();"}
 	default:
-		return &status.Suggestion{Action: "Unless the route keeps the session alive, start it like this", Code: "session_start(['read_and_close' => true]);"}
+		return &status.Suggestion{
+			Action: "Call this before the slow part (later changes need another session_start())",
+			Code:   "session_write_close();",
+		}
 	}
 }
 

@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/coatcheck/coatcheck/tests/internal/harness"
+	"github.com/coatcheck/coatcheck/tools/dev/check"
 )
 
 func TestContention_FindsSlowLaravelRoute(t *testing.T) {
@@ -23,7 +24,7 @@ func TestContention_FindsSlowLaravelRoute(t *testing.T) {
 		if first := regexp.MustCompile(`widget\.\d+`).FindString(report); first != "widget.7" {
 			t.Errorf("the report names %q first, want widget.7:\n%s", first, report)
 		}
-		if !strings.Contains(report, "->readOnlySession()") || strings.Contains(report, "hunter2") {
+		if !strings.Contains(report, "->mergeSession()") || strings.Contains(report, "hunter2") {
 			t.Errorf("the report lacks the suggestion, or has a URL:\n%s", report)
 		}
 		waits := filepath.Join(s.app, "var/waits")
@@ -36,12 +37,12 @@ func TestContention_FindsSlowLaravelRoute(t *testing.T) {
 
 func TestContention_SuggestionRemovesLaravelWaits(t *testing.T) {
 	t.Parallel()
-	s := startSite(t, siteConfig{app: "laravel", workers: 6, env: map[string]string{"SHOP_READ_ONLY": "1"}})
+	s := startSite(t, siteConfig{app: "laravel", workers: 6, env: map[string]string{"SHOP_MERGES": "1"}})
 	b := s.newBrowser()
 	b.expectBody("/count", "1")
 	b.loadDashboard(func() {})
 	if report := s.reportContention(); strings.Contains(report, "widget.7") {
-		t.Errorf("the read-only route still blocks or waits:\n%s", report)
+		t.Errorf("the route still blocks or waits:\n%s", report)
 	}
 }
 
@@ -52,8 +53,121 @@ func TestContention_NewCSRFTokenIsAChange(t *testing.T) {
 	b.expectBody("/count", "1")
 	b.loadDashboard(func() { s.awaitStatus("locks", 1) })
 	_, entry, _ := strings.Cut(s.reportContention(), "widget.7 ")
-	if entry, _, _ = strings.Cut(entry, "\n\n"); !strings.Contains(entry, "0 of 1") || strings.Contains(entry, "readOnlySession") {
-		t.Errorf("the route counts as read-only:\n%s", entry)
+	if entry, _, _ = strings.Cut(entry, "\n\n"); !strings.Contains(entry, "0 of 1") || strings.Contains(entry, "Suggestion:") {
+		t.Errorf("the new token does not count as a change:\n%s", entry)
+	}
+}
+
+// The report cannot know the rare cases in which a route writes. The controls run the route as it was.
+func TestContention_SuggestionKeepsRareWrites(t *testing.T) {
+	check.Slow(t)
+	t.Parallel()
+	harness.RequirePHP(t)
+	redisSocket := harness.StartRedis(t, "--unixsocketperm", "666")
+	for _, cfg := range listDeployments() {
+		if cfg.server != phpFPM {
+			continue
+		}
+		t.Run(cfg.String(), func(t *testing.T) {
+			t.Parallel()
+			var cluster *harness.Cluster
+			if cfg.agents {
+				cluster = harness.StartCluster(t, "") // not shared, because the report covers all nodes
+			}
+			site := startDeployment(t, cfg, cluster, redisSocket)
+			if !cfg.handler.isControl() {
+				site.followSuggestion(t)
+			}
+			// With two hosts, the export runs on one in the first round and on the other in the second.
+			for firstHost := range site.hosts {
+				checkRareWrites(t, site, firstHost)
+			}
+			if cfg.app == laravel && !cfg.handler.isControl() {
+				checkOverlappingWriteIsLogged(t, site)
+				checkOverlappingInvalidationLogsOut(t, site)
+			}
+		})
+	}
+}
+
+// followSuggestion makes the export block a poll, and adds the report's line to the export's code.
+func (d *deployment) followSuggestion(t *testing.T) {
+	alice := newVisitor(t, d, "alice")
+	alice.visit("prepare alice")
+	isPollBlocked := func() bool {
+		export, poll := alice.begin("export"), alice.begin("poll")
+		finishAll(export, poll)
+		return poll.blocked
+	}
+	if !isPollBlocked() {
+		t.Fatal("the export does not block the poll")
+	}
+	suggestion := regexp.MustCompile(`(?s)export \(.*?Suggestion:.*?:\n +([^\n]+)`)
+	var found []string
+	harness.Eventually(t, harness.Timeout, "the report has a suggestion", func() (bool, string) {
+		report := d.hosts[0].reportContention()
+		found = suggestion.FindStringSubmatch(report)
+		return found != nil, report
+	})
+	code := found[1]
+	if d.app == laravel {
+		code = "$route" + code + ";"
+	}
+	writeFile(t, filepath.Join(d.hosts[0].app, "var/suggestion.php"), "<?php "+code)
+	if isPollBlocked() {
+		t.Errorf("the export still blocks the poll with %s", code)
+	}
+}
+
+func checkRareWrites(t *testing.T, site *deployment, firstHost int) {
+	for rareCase, want := range map[string]string{"flash": loggedIn + " failed", "logout": notLoggedIn} {
+		alice := newVisitor(t, site, "alice")
+		alice.sent = firstHost
+		alice.visit("prepare alice")
+		export := alice.begin("export " + rareCase)
+		if !site.handler.isControl() || site.app == laravel { // with files, it would wait for the export
+			alice.visit("poll")
+		}
+		alice.receive(export.finish())
+		if got := alice.show(); got != want {
+			t.Errorf("after a rare %s: %q, want %q", rareCase, got, want)
+		}
+	}
+
+	bob := newVisitor(t, site, "bob")
+	bob.sent = firstHost
+	form := bob.fetch("export token")
+	bob.receive(form)
+	bob.token = form.Token
+	if login := bob.fetch("login"); login.User != "bob" {
+		t.Errorf("a new visitor's login with the export's CSRF token: %s, %s", login.Result, login.page)
+	}
+}
+
+func checkOverlappingWriteIsLogged(t *testing.T, site *deployment) {
+	alice := newVisitor(t, site, "alice")
+	alice.visit("prepare alice")
+	pool := site.hosts[alice.sent%len(site.hosts)].pool
+	export := alice.begin("export flash")
+	alice.visit("add pen")
+	alice.receive(export.finish())
+	if got, want := alice.show(), "alice [book pen]"; got != want {
+		t.Errorf("after overlapping writes: %q, want %q", got, want)
+	}
+	harness.Eventually(t, harness.Timeout, "the rejected write is logged", func() (bool, string) {
+		return strings.Contains(pool.Log(), "Failed to write session"), pool.Tail()
+	})
+}
+
+func checkOverlappingInvalidationLogsOut(t *testing.T, site *deployment) {
+	alice := newVisitor(t, site, "alice")
+	alice.visit("prepare alice")
+	export := alice.begin("export invalidate")
+	alice.visit("add pen")
+	oldCookie := alice.copyCookies()
+	alice.receive(export.finish())
+	if got, gotOld := alice.show(), oldCookie.show(); got != noSession || gotOld != noSession {
+		t.Errorf("after invalidate(): %q, and %q with the old cookie; want %q", got, gotOld, noSession)
 	}
 }
 

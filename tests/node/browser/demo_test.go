@@ -71,7 +71,7 @@ func TestDemo_ReportFindsSlowRoute(t *testing.T) {
 	p.clickAndWaitForLoad(`a[href="/contention.php"]`)
 	p.waitForText("No request has waited yet.")
 	p.clickAndWaitForLoad("#send")
-	const suggestion = "session_start(['read_and_close' => true]);"
+	const suggestion = "session_write_close();"
 	p.waitForText(suggestion)
 	const slowRoute = "[...document.querySelectorAll('.cards .card')].find((e) => e.innerText.startsWith('report.php')).innerText"
 	found := p.evaluate(slowRoute)

@@ -61,13 +61,13 @@ func TestContention_SuggestsOnlyForRoutesThatNeverChangeSession(t *testing.T) {
 
 		want := blockingRoute{Route: route, Kind: "session", Waits: 1, FailedWaits: 1, Holds: 1, Unchanged: test.unchanged}
 		if test.unchanged == 1 {
-			want.Suggestion.Code = "->readOnlySession()"
+			want.Suggestion.Code = "->mergeSession()"
 		}
 		if got := sh.contention()[route]; got != want {
 			t.Errorf("got %+v, want %+v", got, want)
 		}
 	}
-	if text := sh.run("contention").out; strings.Count(text, "->readOnlySession()") != 3 || !strings.Contains(text, "cart (") {
+	if text := sh.run("contention").out; strings.Count(text, "->mergeSession()") != 3 || !strings.Contains(text, "cart (") {
 		t.Errorf("the report lacks three suggestions or the waiter:\n%s", text)
 	}
 

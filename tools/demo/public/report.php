@@ -8,10 +8,9 @@ namespace Coatcheck\Demo;
 
 const WORK_US = 400_000;
 
+session_start();
 if (isset($_GET['fixed'])) {
-    session_start(['read_and_close' => true]);
-} else {
-    session_start();
+    session_write_close();
 }
 usleep(WORK_US);
 

@@ -11,6 +11,9 @@ final class PlainAccount extends Account
 {
     protected function perform(string $action, string $argument): ?string
     {
+        if ($action === 'export' && $argument !== '' && session_status() !== PHP_SESSION_ACTIVE) {
+            session_start(); // as the contention report says
+        }
         return match ($action) {
             'logout-destroy' => $this->destroy(),
             'logout-cookie' => $this->destroyWithCookie(),
@@ -53,6 +56,11 @@ final class PlainAccount extends Account
     {
         session_destroy();
         session_start();
+        $this->flash($message);
+    }
+
+    protected function flash(string $message): void
+    {
         $_SESSION['flash'] = $message;
     }
 

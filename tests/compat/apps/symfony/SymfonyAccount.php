@@ -51,6 +51,11 @@ final class SymfonyAccount extends Account
     protected function logOutWithFlash(string $message): void
     {
         $this->session->invalidate();
+        $this->flash($message);
+    }
+
+    protected function flash(string $message): void
+    {
         $this->session->getFlashBag()->add('notice', $message);
     }
 

@@ -11,7 +11,7 @@ use Illuminate\Support\Facades\Event;
 
 /**
  * Twenty routes that a page loads concurrently. Every third one writes the session. The seventh only
- * reads it, but is slow, and SHOP_READ_ONLY makes it a read-only route. With SHOP_ROTATES_TOKEN, it
+ * reads it, but is slow, and SHOP_MERGES puts it in merge mode. With SHOP_ROTATES_TOKEN, it
  * replaces the CSRF token.
  */
 final class Dashboard
@@ -29,8 +29,8 @@ final class Dashboard
                 usleep($number === 7 ? 1_000_000 : 0);
                 return 'widget';
             })->middleware('web')->name("widget.$number");
-            if ($number === 7 && getenv('SHOP_READ_ONLY')) {
-                $route->readOnlySession();
+            if ($number === 7 && getenv('SHOP_MERGES')) {
+                $route->mergeSession();
             }
         }
         Event::listen(static function (LockWaited $event): void {

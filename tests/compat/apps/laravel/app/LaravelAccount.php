@@ -36,6 +36,10 @@ final class LaravelAccount extends Account
         $handle = static fn (Request $request) => (new self($request->session()))->handle($request->input());
         $web = [EncryptCookies::class, AddQueuedCookiesToResponse::class, StartSession::class, VerifyCsrfToken::class];
         $router->get('/account/peek', $handle)->middleware($web)->readOnlySession();
+        $route = $router->get('/account/export', $handle)->middleware($web)->name('export');
+        if (is_file(storage_path('suggestion.php'))) {
+            require storage_path('suggestion.php'); // calls a method of $route
+        }
         $router->any('/account/{action}', $handle)->middleware($web);
     }
 
@@ -74,6 +78,11 @@ final class LaravelAccount extends Account
     protected function logOutWithFlash(string $message): void
     {
         $this->invalidate();
+        $this->flash($message);
+    }
+
+    protected function flash(string $message): void
+    {
         $this->session->flash('notice', $message);
     }
 
@@ -99,7 +108,9 @@ final class LaravelAccount extends Account
 
     protected function forgetUser(): void
     {
-        $this->session->forget($this->guard->getName());
+        $this->guard->setCookieJar(app('cookie'));
+        $this->guard->setUser(new GenericUser(['id' => $this->user(), 'remember_token' => null]));
+        $this->guard->logout();
     }
 
     /** The middleware has verified the token. */

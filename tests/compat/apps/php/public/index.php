@@ -12,7 +12,11 @@ if (getenv('SHOP_SESSIONS') === 'composer') {
     require_once dirname(__DIR__, 3) . '/packages/bootstrap.php';
     Coatcheck\Session\register(['socket' => getenv('COATCHECK_SOCKET')]);
 }
+$_SERVER['COATCHECK_ROUTE'] = $_GET['action'];
 session_start(['read_and_close' => $_GET['action'] === 'peek']);
+if ($_GET['action'] === 'export' && is_file(dirname(__DIR__) . '/var/suggestion.php')) {
+    require dirname(__DIR__) . '/var/suggestion.php';
+}
 echo (new PlainAccount())->handle($_GET + $_POST);
 
 if ($_GET['argument'] === 'then crash') {

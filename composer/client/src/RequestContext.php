@@ -114,6 +114,7 @@ final class RequestContext
         $calls = debug_backtrace(DEBUG_BACKTRACE_IGNORE_ARGS);
         $outermost = end($calls);
         $isHandler = is_a($outermost['class'] ?? '', \SessionHandlerInterface::class, true);
-        return $isHandler && $outermost['function'] === 'destroy' && !isset($outermost['file']);
+        $isCalledByPhp = $isHandler && $outermost['function'] === 'destroy' && !isset($outermost['file']);
+        return $isCalledByPhp && !in_array('session_destroy', array_column($calls, 'function'), true);
     }
 }

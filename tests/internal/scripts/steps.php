@@ -32,6 +32,12 @@ foreach (array_filter(explode(',', $_GET['do'])) as $step) {
                 session_destroy();
             }
         }, 'destroy']),
+        'destroy_at_shutdown_in_handler' => register_shutdown_function([new class extends SessionHandler {
+            public function destroy(string $id = ''): bool
+            {
+                return session_destroy();
+            }
+        }, 'destroy']),
         'grow' => [ini_set('memory_limit', '16M'), $_SESSION['large'] = str_repeat('x', (int) $key << 20)],
         'abort' => session_abort(),
         'reopen' => session_write_close() && session_start(),

@@ -51,9 +51,11 @@ func TestShutdown_CallbackNamedDestroyLogsOut(t *testing.T) {
 }
 
 func checkLogoutAtShutdown(t *testing.T, s scriptedSite) {
-	v := s.login()
-	s.run(v, "destroy_at_shutdown,exit").MustBeOK(t)
-	require(t, s.countKeys(v) == 0, "the visitor is still logged in")
+	for _, step := range []string{"destroy_at_shutdown", "destroy_at_shutdown_in_handler"} {
+		v := s.login()
+		s.run(v, step+",exit").MustBeOK(t)
+		require(t, s.countKeys(v) == 0, "%s: the visitor is still logged in", step)
+	}
 }
 
 func TestShutdown_FinalWriteAboveMemoryLimitUnlocks(t *testing.T) {

@@ -13,10 +13,14 @@ use Coatcheck\WordPress\ObjectCache;
 
 class_alias(ObjectCache::class, 'WP_Object_Cache');
 
-// WordPress cannot finish loading without the daemon, and on the core cache, a plugin's writes would
-// leave the daemon's entries stale. The status needs neither WordPress nor its plugins.
+// These commands run before WordPress and its plugins use a cache. This one may be unreachable or
+// belong to another site, and on the core cache, their writes would leave the daemon's entries stale.
 if (Installation::isRunningCommand('status')) {
     (new CoatcheckCommand(Installation::fromEnvironment()))->status();
+    WP_CLI::halt(0);
+}
+if (Installation::isRunningCommand('enable')) {
+    (new CoatcheckCommand(Installation::fromEnvironment()))->enable([], WP_CLI::get_runner()->assoc_args);
     WP_CLI::halt(0);
 }
 

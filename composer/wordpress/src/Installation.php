@@ -12,7 +12,7 @@ use Coatcheck\ExceptionInterface;
  */
 final class Installation
 {
-    /** Holds the site address for each prefix. No installation's flush covers it. */
+    /** Holds the site's identity for each prefix. No installation's flush covers it. */
     private const OWNERS_BUCKET = 'wordpress:owners';
 
     public function __construct(
@@ -104,25 +104,33 @@ final class Installation
         }
     }
 
-    /** @return array<string, string> display values, indexed by label */
+    /** @return array<string, string> display values, indexed by label; "Error" only if there is one */
     public function status(): array
     {
         $status = array_filter(['Drop-in' => $this->state(), 'Setup' => $this->setupNotice()]);
+        $status['Prefix'] = "{$this->settings->prefix} (buckets {$this->settings->bucketPrefix}*)";
         try {
-            $client = $this->settings->client();
-            $daemon = $client->status();
-        } catch (ExceptionInterface $e) {
-            return $status + ['Daemon' => $e->getMessage()];
+            $status += $this->describeDaemon();
+            $this->assertNoOtherOwner();
+        } catch (ExceptionInterface | \RuntimeException $e) {
+            $status['Error'] = $e->getMessage();
         }
+        return $status;
+    }
+
+    /** @return array<string, string> display values, indexed by label */
+    private function describeDaemon(): array
+    {
+        $client = $this->settings->client();
+        $daemon = $client->status();
         $limit = $daemon['memory_limit'] > 0 ? sprintf(' of %.1f MiB', $daemon['memory_limit'] / 2 ** 20) : ', no limit';
-        return $status + [
+        return [
             'Daemon' => sprintf('%s, up for %d s', $daemon['version'], intdiv((int) $daemon['uptime_ms'], 1000)),
             'Socket' => $client->getTransport()->socket()
                 . ($client->getTransport() instanceof ExtensionTransport ? ' (extension)' : ' (stream)'),
             'Values' => sprintf('%d (all applications on this socket)', $daemon['values']),
             'Memory' => sprintf('%.1f MiB', $daemon['memory'] / 2 ** 20) . $limit,
             'Evicted' => (string) $daemon['evicted'],
-            'Prefix' => "{$this->settings->prefix} (buckets {$this->settings->bucketPrefix}*)",
         ];
     }
 
@@ -145,32 +153,54 @@ final class Installation
      */
     private function claimPrefix(bool $force): void
     {
-        $address = self::readSiteAddress();
+        $identity = http_build_query(self::readIdentity(), '', '&');
         $owners = $this->settings->client()->bucket(self::OWNERS_BUCKET);
         if ($force) {
-            $owners->set($this->settings->bucketPrefix, $address);
+            $owners->set($this->settings->bucketPrefix, $identity);
             return;
         }
-        $owners->setnx($this->settings->bucketPrefix, $address);
-        $owner = $owners->get($this->settings->bucketPrefix);
-        if ($owner !== $address) {
+        $owners->setnx($this->settings->bucketPrefix, $identity);
+        $this->assertNoOtherOwner();
+    }
+
+    private function assertNoOtherOwner(): void
+    {
+        $record = $this->settings->client()->bucket(self::OWNERS_BUCKET)->get($this->settings->bucketPrefix);
+        if ($record === null) {
+            return;
+        }
+        parse_str($record, $owner);
+        $site = self::readIdentity();
+        // Neither suffices alone: WP_SITEURL can follow the Host header, and hosts can spell DB_HOST differently.
+        $isCopy = $owner['address'] !== $site['address'] && $owner['database_host'] !== $site['database_host'];
+        if ($isCopy || $owner['stored_address'] !== $site['stored_address']) {
             throw new \RuntimeException(
-                "$owner has the same database name and table prefix, and would share this site's cache. "
+                "{$owner['address']} has the same database name and table prefix, and would share this site's cache. "
                 . 'Define a unique COATCHECK_PREFIX in wp-config.php on all hosts. If that is a former '
                 . 'address of this site, run: wp coatcheck enable --force'
             );
         }
     }
 
-    /** Returns the main site's URL without its scheme, bypassing the cache and WP_SITEURL. */
-    private static function readSiteAddress(): string
+    /**
+     * Bypasses the cache, which may be another site's.
+     *
+     * @return array{address: string, stored_address: string, database_host: string} the addresses
+     *     are those of the main site, without the scheme
+     */
+    private static function readIdentity(): array
     {
         $wpdb = $GLOBALS['wpdb'];
         $url = $wpdb->get_var("SELECT option_value FROM `{$wpdb->base_prefix}options` WHERE option_name = 'siteurl'");
         if (!is_string($url)) {
             throw new \RuntimeException('Cannot read the option siteurl. Check the database, and try again.');
         }
-        return (string) preg_replace('~^https?://~', '', $url);
+        $removeScheme = static fn (string $url): string => (string) preg_replace('~^https?://~', '', $url);
+        return [
+            'address' => $removeScheme(defined('WP_SITEURL') ? (string) constant('WP_SITEURL') : '') ?: $removeScheme($url),
+            'stored_address' => $removeScheme($url),
+            'database_host' => defined('DB_HOST') ? (string) constant('DB_HOST') : '',
+        ];
     }
 
     private function disable(): string

@@ -77,7 +77,11 @@ final class Settings
         // advanced-cache.php loads the cache.
         $tablePrefix = $GLOBALS['wpdb']->base_prefix ?? $GLOBALS['table_prefix'] ?? '';
         $salt = self::constant('COATCHECK_PREFIX') ?: self::constant('WP_CACHE_KEY_SALT');
-        return self::constant('DB_NAME') . "/$tablePrefix/$salt";
+        $prefix = self::constant('DB_NAME') . "/$tablePrefix/$salt";
+        // Sites that these kept apart on Redis stay apart.
+        $redisPrefix = self::constant('WP_REDIS_PREFIX');
+        $redisDatabase = (int) self::constant('WP_REDIS_DATABASE');
+        return $prefix . ($redisPrefix === '' ? '' : "/$redisPrefix") . ($redisDatabase === 0 ? '' : "@$redisDatabase");
     }
 
     private static function constant(string $name): string

@@ -4,6 +4,7 @@ declare(strict_types=1);
 
 namespace Coatcheck\WordPress\Tests;
 
+use Coatcheck\Client\Tests\Support\ChildProcess;
 use Coatcheck\WordPress\Cli\CoatcheckCommand;
 use Coatcheck\WordPress\DropIn;
 use Coatcheck\WordPress\Installation;
@@ -43,9 +44,38 @@ final class CommandTest extends CacheTestCase
         self::assertMatchesRegularExpression('/^line: Socket: +' . preg_quote($this->socket, '/') . '/m', $output);
         self::assertMatchesRegularExpression('/^line: Setup: +The object cache is disabled. Enable it/m', $output);
         self::assertMatchesRegularExpression('/^line: Memory: +[\d.]+ MiB of [\d.]+ MiB$/m', $output);
-        self::assertMatchesRegularExpression('/^line: Test: +Connection test passed in/m', $output);
+        self::assertMatchesRegularExpression('/^success: Connection test passed in/m', $output);
+        self::assertStringNotContainsString('error: ', $output);
+    }
+
+    public function testStatusWithoutDaemonShowsPrefixAndFailsOnce(): void
+    {
         $this->socket = "$this->stateDirectory/missing.sock";
-        self::assertMatchesRegularExpression('/^line: Daemon: .*missing.sock/m', $this->runCommand('status'));
+        $output = $this->runCommand('status');
+        self::assertStringContainsString("line: Prefix:   $this->prefix", $output);
+        self::assertStringContainsString("error: coatcheck at $this->socket", $output);
+        self::assertSame(1, substr_count($output, 'missing.sock'));
+    }
+
+    public function testStatusNamesAnotherOwnerOfPrefix(): void
+    {
+        $this->runCommand('enable');
+        self::assertStringNotContainsString('error: ', $this->runCommand('status'));
+        $GLOBALS['wpdb']->siteUrl = 'http://blog.test';
+        self::assertStringContainsString('error: shop.test has the same database name', $this->runCommand('status'));
+    }
+
+    public function testAddressConstantIdentifiesCopyOnAnotherDatabaseServer(): void
+    {
+        $enable = fn (string $url, string $databaseHost): string => ChildProcess::fork(function () use ($url, $databaseHost) {
+            define('WP_SITEURL', $url);
+            define('DB_HOST', $databaseHost);
+            return $this->runCommand('enable');
+        })->wait();
+        self::assertStringStartsWith('success: ', $enable('http://www.shop.test', 'db'));
+        self::assertStringStartsWith('success: ', $enable('https://www.shop.test', 'db:3306'));
+        self::assertStringStartsWith('success: ', $enable('http://another-host-header.test', 'db'));
+        self::assertStringStartsWith('error: www.shop.test has the same', $enable('http://staging.test', 'staging-db'));
     }
 
     public function testEnableFlushesAllSitesAndInstallsDropIn(): void

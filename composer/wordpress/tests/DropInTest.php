@@ -120,6 +120,17 @@ final class DropInTest extends CacheTestCase
         }
     }
 
+    public function testCopyWithOtherRedisPrefixOrDatabaseHasOwnCache(): void
+    {
+        $this->dropIn->install();
+        $site = ['COATCHECK_PREFIX' => 'shop'];
+        $this->runScenario('set', constants: $site);
+        self::assertSame(['value', 'value'], $this->runScenario('get', constants: ['WP_REDIS_DATABASE' => '0'] + $site));
+        foreach (['WP_REDIS_PREFIX' => 'staging', 'WP_REDIS_DATABASE' => 2] as $name => $value) {
+            self::assertSame([false, false], $this->runScenario('get', constants: [$name => $value] + $site), $name);
+        }
+    }
+
     public function testPrefixConstantReplacesSalt(): void
     {
         copy(self::SOURCE, $this->dropIn->target);

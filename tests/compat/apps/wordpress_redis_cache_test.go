@@ -61,7 +61,7 @@ func (s wordpressFixture) checkAgainstRedisCache(t *testing.T) {
 	if got := a.mustRunWP("cache", "type"); got != "coatcheck" {
 		t.Errorf("wp cache type = %q, want coatcheck", got)
 	}
-	a.checkStatusCommand()
+	a.checkStatusAndEnable()
 	a.checkDisableWithoutDaemon()
 
 	limits := redisCacheQueries
@@ -204,21 +204,36 @@ func (w *wordpress) countQueries() map[string]int {
 	return queries
 }
 
-// checkStatusCommand also verifies that no plugin runs, since its writes could bypass the cache.
-func (w *wordpress) checkStatusCommand() {
+// changeSiteAddress is a PHP script that makes a site look like a copy of itself.
+const changeSiteAddress = `
+$db = new mysqli("localhost", "root", "", getenv("WORDPRESS_DATABASE"), 0, getenv("WORDPRESS_DATABASE_SOCKET"));
+$db->query("UPDATE wp_options SET option_value = 'http://copy.test' WHERE option_name = 'siteurl'");`
+
+// checkStatusAndEnable also verifies that no plugin runs, since its writes could bypass the cache or
+// reach another site's.
+func (w *wordpress) checkStatusAndEnable() {
 	w.t.Helper()
 	plugin := filepath.Join(w.content, "mu-plugins/announce.php")
 	writeFile(w.t, plugin, "<?php echo 'a plugin ran';")
-	expectStatus := func(want string) {
+	expectStatus := func(want string, wantSuccess bool) {
 		output, err := w.runWP("coatcheck", "status")
-		if err != nil || !strings.HasPrefix(output, "Drop-in:  enabled") || !strings.Contains(output, want) {
+		isOnlyStatus := strings.HasPrefix(output, "Drop-in:  enabled")
+		if (err == nil) != wantSuccess || !isOnlyStatus || !strings.Contains(output, want) {
 			w.t.Errorf("wp coatcheck status = %q, %v; want only a status, with %q", output, err, want)
 		}
 	}
-	expectStatus("Connection test passed")
+	expectStatus("Connection test passed", true)
 	restore := w.setOverride("socket", w.Path("missing"))
-	expectStatus("Daemon:   coatcheck at " + w.Path("missing"))
+	expectStatus("Error: coatcheck at "+w.Path("missing"), false)
 	restore()
+
+	w.runPHP("-r", changeSiteAddress)
+	expectStatus("has the same database name", false)
+	if output, err := w.runWP("coatcheck", "enable"); err == nil || !strings.HasPrefix(output, "Error: ") {
+		w.t.Errorf("wp coatcheck enable with another site's prefix = %q, %v; want only an error", output, err)
+	}
+	w.mustRunWP("coatcheck", "enable", "--force")
+	expectStatus("Connection test passed", true)
 	harness.Must(w.t, os.Remove(plugin))
 }
 

@@ -16,7 +16,8 @@ final class CoatcheckCommand
     }
 
     /**
-     * Shows the status of the drop-in and the daemon.
+     * Shows the status of the drop-in and the daemon. Fails if the daemon does not work, or if
+     * another site has the same prefix.
      *
      * ## EXAMPLES
      *
@@ -24,10 +25,17 @@ final class CoatcheckCommand
      */
     public function status(): void
     {
-        foreach ($this->installation->status() as $label => $value) {
+        $status = $this->installation->status();
+        $error = $status['Error'] ?? null;
+        unset($status['Error']);
+        foreach ($status as $label => $value) {
             \WP_CLI::line(str_pad("$label:", 10) . $value);
         }
-        \WP_CLI::line(str_pad('Test:', 10) . $this->installation->run('test')[1]);
+        if ($error === null) {
+            $this->run('test');
+        } else {
+            \WP_CLI::error($error);
+        }
     }
 
     /**

@@ -16,7 +16,10 @@ final class WP_CLI
 
     public static function get_runner(): object
     {
-        return (object) ['arguments' => array_slice($GLOBALS['argv'], 1)];
+        return (object) [
+            'arguments' => array_slice($GLOBALS['argv'], 1),
+            'assoc_args' => in_array('--force', $GLOBALS['argv'], true) ? ['force' => true] : [],
+        ];
     }
 
     public static function add_command(string $name, callable|object $command): void

@@ -27,13 +27,19 @@ final class RedisKeyspace
         $redis = $config->get('database.redis', []);
         $name = $name ?: 'default';
         $options = $redis['options'] ?? [];
-        if (!isset($redis[$name])) {
+        if (isset($redis[$name])) {
+            $connection = (new ConfigurationUrlParser())->parseConfiguration($redis[$name]);
+            $options = ($connection['options'] ?? []) + $options;
+        } else {
+            $connection = [];
             $options = ($redis['clusters'][$name]['options'] ?? []) + ($redis['clusters']['options'] ?? []) + $options;
-            return new self((string) ($options['prefix'] ?? ''), (int) ($options['database'] ?? 0));
         }
-        $connection = (new ConfigurationUrlParser())->parseConfiguration($redis[$name]);
-        $prefix = $connection['prefix'] ?? $connection['options']['prefix'] ?? $options['prefix'] ?? '';
-        return new self((string) $prefix, (int) ($connection['database'] ?? 0));
+        // Which of the two takes precedence depends on the client and on Laravel's version.
+        $prefixes = array_filter([(string) ($options['prefix'] ?? ''), (string) ($connection['prefix'] ?? '')], strlen(...));
+        $database = ($redis['client'] ?? null) === 'predis'
+            ? $connection['database'] ?? $options['parameters']['database'] ?? 0
+            : $options['database'] ?? $connection['database'] ?? 0;
+        return new self(implode(':', array_unique($prefixes)), (int) $database);
     }
 
     /** Returns the connection's prefix, the store's prefix, and "@DATABASE" unless it is 0. */

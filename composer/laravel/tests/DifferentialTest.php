@@ -504,6 +504,38 @@ final class DifferentialTest extends LaravelTestCase
         self::assertSame($results['redis'], $results['coatcheck']);
     }
 
+    /** @return iterable<string, array{string, string, array<string, mixed>}> a client, the setting that differs, and others */
+    public static function provideRedisOptions(): iterable
+    {
+        yield 'phpredis database' => ['phpredis', 'options.database', ['default.database' => 0]];
+        yield 'phpredis connection database' => ['phpredis', 'default.options.database', ['options.database' => 1]];
+        yield 'prefix beside a connection prefix' => ['phpredis', 'options.prefix', ['default.prefix' => 'a']];
+        yield 'connection prefix beside a prefix' => ['predis', 'default.prefix', ['options.prefix' => 'a']];
+        yield 'Predis parameters' => ['predis', 'options.parameters.database', []];
+        yield 'Predis connection parameters' => ['predis', 'default.options.parameters.database', []];
+        yield 'Predis database' => ['predis', 'default.database', ['options.database' => 1, 'options.parameters.database' => 1]];
+    }
+
+    /**
+     * Each setting separates applications on Redis in at least one version of Laravel.
+     *
+     * @dataProvider provideRedisOptions
+     * @param array<string, mixed> $shared
+     */
+    #[DataProvider('provideRedisOptions')]
+    public function testRedisOptionSeparatesApplications(string $client, string $setting, array $shared): void
+    {
+        $isFirst = [];
+        foreach (['3', '4', '3'] as $value) {
+            $app = $this->createHost('coatcheck', 0);
+            foreach (['client' => $client, $setting => $value] + $shared as $name => $option) {
+                $app->make('config')->set("database.redis.$name", $option);
+            }
+            $isFirst[] = $app->make('cache')->add('key', 1, 600);
+        }
+        self::assertSame([true, true, false], $isFirst);
+    }
+
     public function testApplicationsShareLimitersExactlyWhenRedisDoes(): void
     {
         $variants = [

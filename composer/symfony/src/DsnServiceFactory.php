@@ -27,7 +27,27 @@ use Symfony\Component\Semaphore;
 final class DsnServiceFactory
 {
     public const MISSING_LOCK_BUCKET = 'Locks and semaphores in coatcheck require "coatcheck.lock.bucket" or '
-        . '"coatcheck.session.prefix". Set one to a name that is unique to this application, such as "shop".';
+        . '"coatcheck.session.prefix". Set one to a name that is unique to this application, such as "shop". '
+        . 'The name, or "?bucket=" in a DSN, must not be empty.';
+
+    /**
+     * Checks a name that may come from an environment variable.
+     *
+     * @throws \InvalidArgumentException if there is none
+     */
+    public static function requireBucket(?string $bucket, string $error): string
+    {
+        if ($bucket === null || $bucket === '') {
+            throw new \InvalidArgumentException($error);
+        }
+        return $bucket;
+    }
+
+    /** Replaces the DSN of another backend with the bundle's client. */
+    public static function chooseLockConnection(#[\SensitiveParameter] mixed $dsn, ClientInterface $client): mixed
+    {
+        return self::isCoatcheckDsn($dsn) ? $dsn : $client;
+    }
 
     /**
      * Wraps AbstractAdapter::createConnection().
@@ -161,10 +181,7 @@ final class DsnServiceFactory
             $connection = Client::connect($address, $query);
         }
         $client = self::createClient($connection);
-        if ($client !== null && $bucket === null) {
-            throw new \InvalidArgumentException(self::MISSING_LOCK_BUCKET);
-        }
-        return [$client, $bucket];
+        return [$client, $client === null ? $bucket : self::requireBucket($bucket, self::MISSING_LOCK_BUCKET)];
     }
 
     /** Returns null if the connection belongs to another backend. */

@@ -16,7 +16,7 @@ final class ThrowsTagsTest extends TestCase
         'CoatcheckBundle' => ['boot', 'build'],
         'CoatcheckSessionHandler' => ['open', 'lastError', 'close', 'gc'],
         'Configuration' => ['getConfigTreeBuilder'],
-        'DsnServiceFactory' => ['isCoatcheckDsn', 'splitDsn'],
+        'DsnServiceFactory' => ['chooseLockConnection', 'isCoatcheckDsn', 'splitDsn'],
         'FrameworkPass' => ['process'],
         'LockName' => ['of'],
         'LocksCommand' => ['__construct'],

@@ -24,6 +24,7 @@ use Symfony\Component\Console\Command\Command;
 use Symfony\Component\DependencyInjection\Argument\AbstractArgument;
 use Symfony\Component\DependencyInjection\ContainerBuilder;
 use Symfony\Component\DependencyInjection\ContainerInterface;
+use Symfony\Component\DependencyInjection\Definition;
 use Symfony\Component\DependencyInjection\Extension\Extension;
 use Symfony\Component\DependencyInjection\Reference;
 use Symfony\Component\HttpFoundation\Session\Storage\Handler\AbstractSessionHandler;
@@ -47,7 +48,8 @@ use Symfony\Component\Semaphore\PersistingStoreInterface as SemaphoreStoreInterf
 final class CoatcheckExtension extends Extension
 {
     private const MISSING_CACHE_BUCKET = 'Cache pools in coatcheck require "coatcheck.cache.bucket" or '
-        . '"coatcheck.session.prefix". Set one to a name that is unique to this application, such as "shop".';
+        . '"coatcheck.session.prefix". Set one to a name that is unique to this application, such as "shop". '
+        . 'The name must not be empty.';
 
     /** @throws \Symfony\Component\Config\Definition\Exception\InvalidConfigurationException */
     public function load(array $configs, ContainerBuilder $container): void
@@ -80,7 +82,8 @@ final class CoatcheckExtension extends Extension
                 ->setArguments([$config['lock']['bucket'], $client]);
         }
         if (class_exists(AbstractAdapter::class)) {
-            ['bucket' => $bucket, 'max_lifetime' => $maxLifetime] = $config['cache'];
+            $bucket = self::requireBucket($config['cache']['bucket'], self::MISSING_CACHE_BUCKET);
+            $maxLifetime = $config['cache']['max_lifetime'];
             self::addAdapter($container, 'coatcheck', CoatcheckAdapter::class, $bucket);
             self::addAdapter($container, 'coatcheck_tag_aware', CoatcheckTagAwareAdapter::class, $bucket, $maxLifetime);
         }
@@ -108,6 +111,12 @@ final class CoatcheckExtension extends Extension
         foreach (array_filter($ids, $container->hasDefinition(...)) as $id) {
             $container->getDefinition($id)->addError($error);
         }
+    }
+
+    /** Returns an argument that is checked at runtime, when environment variables are known. */
+    private static function requireBucket(mixed $bucket, string $error): Definition
+    {
+        return (new Definition('string', [$bucket, $error]))->setFactory([DsnServiceFactory::class, 'requireBucket']);
     }
 
     private static function addSessions(ContainerBuilder $container, mixed $prefix): void
@@ -153,6 +162,7 @@ final class CoatcheckExtension extends Extension
             return;
         }
         $client = new Reference('coatcheck.client');
+        $bucket = self::requireBucket($bucket, DsnServiceFactory::MISSING_LOCK_BUCKET);
         $container->register('coatcheck.lock.store', CoatcheckStore::class)
             ->setArguments([$client, $initialTtl, $maxWait, $bucket]);
         $container->register('coatcheck.lock.bound_store', BoundCoatcheckStore::class)

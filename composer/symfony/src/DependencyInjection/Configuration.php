@@ -44,7 +44,7 @@ final class Configuration implements ConfigurationInterface
     {
         $section = self::createSection('lock');
         $section->children()->booleanNode('default')
-            ->info('Use coatcheck.lock.store for the default LockFactory (lock.factory).')->defaultFalse();
+            ->info('Use coatcheck for the default LockFactory (lock.factory).')->defaultFalse();
         $section->children()->floatNode('initial_ttl')
             ->info('TTL of a lock until it is first refreshed, in seconds.')->defaultValue(300.0)->min(0.001);
         $section->children()->scalarNode('max_wait')

@@ -6,6 +6,8 @@ namespace Coatcheck\Symfony\DependencyInjection;
 
 use Coatcheck\Symfony\DsnServiceFactory;
 use Symfony\Component\Cache\Adapter\AbstractAdapter;
+use Symfony\Component\Config\Definition\Exception\InvalidConfigurationException;
+use Symfony\Component\DependencyInjection\ChildDefinition;
 use Symfony\Component\DependencyInjection\Compiler\CompilerPassInterface;
 use Symfony\Component\DependencyInjection\ContainerBuilder;
 use Symfony\Component\DependencyInjection\Definition;
@@ -20,7 +22,7 @@ use Symfony\Component\Semaphore\Store\StoreFactory as SemaphoreStoreFactory;
  * framework.session.handler_id by replacing Symfony's factories, whose lists of DSN schemes are not
  * extensible.
  *
- * Also replaces the default LockFactory if `coatcheck.lock.default` is enabled.
+ * Also replaces the store of the default LockFactory if `coatcheck.lock.default` is enabled.
  *
  * @internal
  */
@@ -29,10 +31,7 @@ final class FrameworkPass implements CompilerPassInterface
     public function process(ContainerBuilder $container): void
     {
         if ($container->getParameter('coatcheck.lock.default')) {
-            foreach ([LockFactory::class, 'lock.factory', 'lock.default.factory'] as $id) {
-                $container->removeDefinition($id);
-                $container->setAlias($id, 'coatcheck.lock.factory');
-            }
+            self::replaceDefaultLockStore($container);
         }
         $logger = new Reference('logger', ContainerBuilder::NULL_ON_INVALID_REFERENCE);
         $requests = new Reference('request_stack', ContainerBuilder::NULL_ON_INVALID_REFERENCE);
@@ -56,6 +55,27 @@ final class FrameworkPass implements CompilerPassInterface
                 ),
                 default => null,
             };
+        }
+    }
+
+    /** A coatcheck DSN in framework.lock stays in effect, because it can name another daemon or bucket. */
+    private static function replaceDefaultLockStore(ContainerBuilder $container): void
+    {
+        $store = $container->hasDefinition('lock.default.factory')
+            ? $container->findDefinition((string) $container->getDefinition('lock.default.factory')->getArgument(0))
+            : null;
+        if ($store instanceof ChildDefinition && $store->getParent() === 'lock.store.combined.abstract') {
+            throw new InvalidConfigurationException('"coatcheck.lock.default" would replace the several stores of '
+                . '"framework.lock". Remove "coatcheck.lock.default", and list a coatcheck:// DSN among them.');
+        }
+        if ($store?->getFactory() === [LockStoreFactory::class, 'createStore']) {
+            $connection = new Definition('mixed', [$store->getArgument(0), new Reference('coatcheck.client')]);
+            $store->replaceArgument(0, $connection->setFactory([DsnServiceFactory::class, 'chooseLockConnection']));
+            return;
+        }
+        foreach ([LockFactory::class, 'lock.factory', 'lock.default.factory'] as $id) {
+            $container->removeDefinition($id);
+            $container->setAlias($id, 'coatcheck.lock.factory');
         }
     }
 

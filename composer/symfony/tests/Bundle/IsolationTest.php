@@ -91,8 +91,49 @@ final class IsolationTest extends TestCase
     public function testApplicationWithoutNameIsRejected(string $service, string $option): void
     {
         $dsn = 'coatcheck://' . Daemon::sharedSocket();
-        $result = $this->claim([$service], 'coatcheck', $dsn, ['dsn' => $dsn]);
-        self::assertStringContainsString("require \"$option\"", $result['error'] ?? 'accepted');
+        $configs = [
+            'no name' => [],
+            'empty variable' => ['session' => ['prefix' => '%env(COATCHECK_TEST_NAME)%']],
+            'empty buckets' => ['cache' => ['bucket' => ''], 'lock' => ['bucket' => '']],
+        ];
+        foreach ($configs as $case => $config) {
+            $result = $this->claim([$service], 'coatcheck', $dsn, $config + ['dsn' => $dsn]);
+            self::assertStringContainsString("require \"$option\"", $result['error'] ?? 'accepted', $case);
+        }
+    }
+
+    public function testEmptyBucketInDsnIsRejected(): void
+    {
+        $dsn = 'coatcheck://' . Daemon::sharedSocket() . '?bucket=';
+        foreach (['lock', 'semaphore'] as $service) {
+            $result = $this->claim([$service], 'coatcheck', $dsn, ['session' => ['prefix' => 'shop']]);
+            self::assertStringContainsString('must not be empty', $result['error'] ?? 'accepted', $service);
+        }
+    }
+
+    public function testDefaultLockFactoryYieldsOnlyToCoatcheckDsn(): void
+    {
+        $dsn = 'coatcheck://' . Daemon::sharedSocket();
+        $claim = function (string $name, string $lockDsn, string $service = 'lock') use ($dsn): array {
+            $config = ['dsn' => $dsn, 'session' => ['prefix' => $name], 'lock' => ['default' => true]];
+            return array_values($this->claim([$service], 'coatcheck', '%env(COATCHECK_TEST_NAME)%', $config, $lockDsn));
+        };
+        self::assertSame([true], $claim('shop', "$dsn?bucket=shared"));
+        self::assertSame([false], $claim('blog', "$dsn?bucket=shared"));
+        self::assertSame([true], $claim('shop', 'redis://unreachable.invalid'));
+        self::assertSame([false], $claim('shop', 'flock', 'bundle_lock'));
+    }
+
+    public function testDefaultLockFactoryRejectsCombinedStores(): void
+    {
+        $directory = getenv('COATCHECK_TEST_DIR') . "/kernel-$this->key";
+        mkdir($directory);
+        $config = [
+            'framework' => ['lock' => ['default' => ['flock', 'coatcheck:///run/other.sock?bucket=shared']]],
+            'coatcheck' => ['lock' => ['default' => true, 'bucket' => 'shop']],
+        ];
+        $this->expectExceptionMessage('Remove "coatcheck.lock.default"');
+        (new TestKernel($directory, $config, static fn () => null))->boot();
     }
 
     /**

@@ -86,7 +86,7 @@ final class Settings
         if (stripos($savePath, 'unix:') !== 0) {
             $directory = SavePath::resolveDirectory($savePath) ?? throw new InvalidArgumentException(sprintf(
                 '"%.100s" is neither a directory nor a socket; use an absolute path or unix:///path?option=value. '
-                    . 'If it is left over from Redis or memcached, remove the setting',
+                    . 'If it is left over from Redis or memcached, remove the setting, and give each site its own coatcheck.prefix',
                 explode('?', $savePath)[0], // the options of a Redis address can contain its password
             ));
             return new self($options, $directory);

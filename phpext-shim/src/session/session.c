@@ -218,7 +218,7 @@ PS_CLOSE_FUNC(coatcheck)
 PS_OPEN_FUNC(coatcheck)
 {
 	coat_session *session;
-	char error[256];
+	char error[384];
 
 	if (COAT_G(session) && COAT_G(session)->is_opening) {
 		php_error_docref(
@@ -505,7 +505,7 @@ PHP_FUNCTION(coatcheck_session_info)
 PHP_FUNCTION(coatcheck_session_settings)
 {
 	coat_settings settings;
-	char error[256];
+	char error[384];
 
 	ZEND_PARSE_PARAMETERS_NONE();
 	if (COAT_G(session)) {

@@ -587,15 +587,20 @@ func (w *wordpress) checkUnresponsiveDaemon() {
 		})
 	}
 	requests.Wait()
-	for range 5 {
+	const laterRequests = 2
+	for range laterRequests {
 		w.expectPageContains("/", "The first post")
 	}
 	timeouts := make(map[string]int)
-	for _, match := range workerTimeout.FindAllStringSubmatch(w.pool.Log()[before:], -1) {
+	matches := workerTimeout.FindAllStringSubmatch(w.pool.Log()[before:], -1)
+	for _, match := range matches {
 		timeouts[match[1]]++
 	}
-	if len(timeouts) == 0 || slices.Max(slices.Collect(maps.Values(timeouts))) > 1 {
-		w.t.Errorf("timeouts by worker = %v, want at most one each, and at least one in total", timeouts)
+	// The stream transport connects in each request, so each waits once.
+	isOncePerWorker := len(timeouts) > 0 && slices.Max(slices.Collect(maps.Values(timeouts))) == 1
+	isOncePerRequest := len(matches) == w.config.workers+laterRequests
+	if w.config.extension && !isOncePerWorker || !w.config.extension && !isOncePerRequest {
+		w.t.Errorf("timeouts by worker = %v, want one per worker with the extension, and otherwise one per request", timeouts)
 	}
 	if w.config.extension && !strings.Contains(w.pool.Log()[before:], "no response within 2000 ms") {
 		w.t.Errorf("the extension did not use the timeout of the object cache:\n%s", w.pool.Tail())

@@ -2,7 +2,6 @@ package php
 
 import (
 	"strings"
-	"syscall"
 	"testing"
 
 	"github.com/coatcheck/coatcheck/tests/internal/harness"
@@ -63,9 +62,9 @@ func TestUnchangedSession_IsReleasedBeforeTheResponseEnds(t *testing.T) {
 
 		// A request that did not wait for the suspended daemon would report no timeout.
 		request := s.start(v, "pause,exit", "ini[coatcheck.timeout_ms]=1000", noLockWait)
-		harness.Must(t, syscall.Kill(s.PID(), syscall.SIGSTOP))
+		s.Pause(t)
 		response := request.finish()
-		harness.Must(t, syscall.Kill(s.PID(), syscall.SIGCONT))
+		s.Resume()
 		response.MustWarn(t, "refresh")
 	})
 }

@@ -7,7 +7,6 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/coatcheck/coatcheck/tests/internal/harness"
 	"github.com/coatcheck/coatcheck/tools/dev/check"
 )
 
@@ -87,9 +86,9 @@ func TestShutdown_WriteToSuspendedDaemonIsApplied(t *testing.T) {
 	forEachHandler(t, siteConfig{workers: 1}, func(t *testing.T, s scriptedSite) {
 		v := s.login()
 		request := s.start(v, "set:a:1,pause,exit", "ini[coatcheck.timeout_ms]=1000", noLockWait)
-		harness.Must(t, syscall.Kill(s.PID(), syscall.SIGSTOP))
+		s.Pause(t)
 		response := request.finish()
-		harness.Must(t, syscall.Kill(s.PID(), syscall.SIGCONT))
+		s.Resume()
 		response.MustWarn(t, "outcome unknown")
 		require(t, s.countKeys(v) == 2, "the write is lost")
 	})

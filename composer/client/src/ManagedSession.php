@@ -117,6 +117,56 @@ final class ManagedSession
         return $opened;
     }
 
+    /**
+     * Like open(), for a caller that may still hold data from an earlier read. If the session has
+     * ended since then, writes remain rejected.
+     *
+     * @throws CoatcheckException see open()
+     */
+    public function reopen(?string $locking): SessionOpenResult
+    {
+        $revision = $this->revision;
+        $opened = $this->open($locking);
+        if ($revision !== 0 && !$opened->isFound) {
+            $this->release();
+            $this->discardFencingToken();
+            $this->revision = $revision;
+        }
+        return $opened;
+    }
+
+    /** Makes the daemon reject unlocked writes even if the session was destroyed before the read. */
+    public function discardFencingToken(): void
+    {
+        $this->fencingToken = 0;
+    }
+
+    /**
+     * Makes the stored session the base of the next write, if that write may replace it. The fencing
+     * token stays the same, so a destroyed session still cannot be written.
+     *
+     * @param \Closure(string, string): bool $isReplaceable receives the base and the stored data
+     * @return bool whether the base has changed
+     *
+     * @throws CoatcheckException if the request fails
+     */
+    public function rebase(\Closure $isReplaceable): bool
+    {
+        $stored = $this->client->openSession($this->id, prefix: $this->options->prefix);
+        if (!$stored->isFound || $stored->revision === $this->revision || !$isReplaceable($this->data, $stored->data)) {
+            return false;
+        }
+        $this->data = $stored->data;
+        $this->revision = $stored->revision;
+        return true;
+    }
+
+    /** Reports whether the session was read or written, so that a write has a base. */
+    public function hasBase(): bool
+    {
+        return $this->opened !== null || $this->revision !== 0;
+    }
+
     /** Reports whether open() waited for the lock but continued without it. */
     public function lacksLock(): bool
     {

@@ -98,12 +98,6 @@ final class SessionOptions
         return $ttl > 0 ? min((float) $ttl, self::MAX_TTL_SECONDS) : self::DEFAULT_TTL_SECONDS;
     }
 
-    /** Returns the locking mode for a process such as a WebSocket server, which might never release a lock. */
-    public function lockingOutsideRequest(): string
-    {
-        return $this->locking === self::UNLOCKED ? self::UNLOCKED : self::MERGE;
-    }
-
     /**
      * Parses a locking mode strictly, so that a typo cannot disable locking.
      *

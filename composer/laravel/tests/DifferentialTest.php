@@ -377,30 +377,102 @@ final class DifferentialTest extends LaravelTestCase
         self::assertSame([], $this->log->lines);
     }
 
-    public function testWriteAfterEarlySaveSurvivesNavigation(): void
+    /** @dataProvider provideEncryption */
+    #[DataProvider('provideEncryption')]
+    public function testWriteAfterEarlySaveSurvivesNavigation(bool $isEncrypted): void
     {
         foreach (['redis', 'coatcheck'] as $driver) {
-            $action = $this->createUnblockedHost($driver, 0);
-            $page = $this->createUnblockedHost($driver, 1);
+            $action = $this->createUnblockedHost($driver, 0, $isEncrypted);
+            $page = $this->createUnblockedHost($driver, 1, $isEncrypted);
             $id = bin2hex(random_bytes(20));
             self::serveUnblocked($action, $id, static function (Store $session) use ($page, $id): void {
+                $session->flash('status', 'started');
+                $session->flash('job.step', 1);
                 $session->save();
                 self::serveUnblocked($page, $id, static fn (Store $other) => $other->setPreviousUrl('/page'));
                 $session->put('result', 42);
             });
-            self::assertSame(42, self::serveUnblocked($page, $id, static fn (Store $session) => $session->get('result')), $driver);
+            $read = static fn (Store $session) => $session->only(['result', 'status']);
+            self::assertSame(['result' => 42], self::serveUnblocked($page, $id, $read), $driver);
         }
         self::assertSame([], $this->log->lines);
     }
 
-    public function testServerThatReadsASessionDoesNotLockTheVisitorOut(): void
+    /** @dataProvider provideEncryption */
+    #[DataProvider('provideEncryption')]
+    public function testWriteAfterEarlySaveDoesNotReplaceNewerData(bool $isEncrypted): void
+    {
+        $changes = [
+            'value' => static fn (Store $other) => $other->put('cart.n', 2),
+            'nested navigation key' => static fn (Store $other) => $other->put('cart._previous', ['url' => '/b']),
+            'removed key' => static fn (Store $other) => $other->forget('cart'),
+            'flashed value' => static fn (Store $other) => $other->flash('status', 'newer'),
+            'CSRF token' => static fn (Store $other) => $other->regenerateToken(),
+            'logout' => static fn (Store $other) => $other->invalidate(),
+        ];
+        $action = $this->createUnblockedHost('coatcheck', 0, $isEncrypted);
+        $page = $this->createUnblockedHost('coatcheck', 1, $isEncrypted);
+        foreach ($changes as $name => $change) {
+            $id = bin2hex(random_bytes(20));
+            $readStored = fn () => $this->client()->openSession($id, prefix: $this->prefix)->data;
+            $newer = self::serveUnblocked($action, $id, static function (Store $session) use ($page, $id, $change, $readStored): string {
+                $session->put('cart', ['n' => 1, '_previous' => ['url' => '/a']]);
+                $session->flash('status', 'started');
+                $session->save();
+                self::serveUnblocked($page, $id, $change);
+                $session->put('result', 42);
+                return $readStored();
+            });
+            self::assertSame($newer, $readStored(), $name);
+        }
+        self::assertCount(count($changes), $this->log->lines);
+    }
+
+    public function testServerDoesNotLockAfterARequestHasTerminated(): void
+    {
+        foreach (['redis', 'coatcheck'] as $driver) {
+            foreach ([[], [StartSession::class]] as $middleware) {
+                $server = $this->createUnblockedHost($driver, 1);
+                (new SetRequestForConsole())->bootstrap($server);
+                $server->make('router')->get('/', static fn () => '')->middleware($middleware);
+                $server->make('router')->dispatch(Request::create('/'));
+                $server->terminate();
+                $connection = $server->make('session')->driver();
+                $connection->start();
+                $web = $this->createUnblockedHost($driver, 0);
+                self::assertSame('served', self::serveUnblocked($web, $connection->getId(), static fn () => 'served'), $driver);
+            }
+        }
+    }
+
+    public function testServerDoesNotRetainEverySessionThatItReads(): void
     {
         foreach (['redis', 'coatcheck'] as $driver) {
             $web = $this->createUnblockedHost($driver, 0);
+            $server = $this->createUnblockedHost($driver, 1)->make('session')->driver()->getHandler();
+            $ids = array_map(static fn () => bin2hex(random_bytes(20)), range(1, 100));
+            foreach ($ids as $id) {
+                self::serveUnblocked($web, $id, static fn (Store $session) => $session->put('text', str_repeat('x', 100_000)));
+            }
+            gc_collect_cycles();
+            $bytesBefore = memory_get_usage();
+            foreach ($ids as $id) {
+                $server->read($id);
+            }
+            self::assertLessThan(3 << 20, memory_get_usage() - $bytesBefore, $driver);
+        }
+    }
+
+    /** @dataProvider provideEncryption */
+    #[DataProvider('provideEncryption')]
+    public function testServerThatReadsASessionDoesNotLockTheVisitorOut(bool $isEncrypted): void
+    {
+        foreach (['redis', 'coatcheck'] as $driver) {
+            $web = $this->createUnblockedHost($driver, 0, $isEncrypted);
             $id = bin2hex(random_bytes(20));
             self::serveUnblocked($web, $id, static fn (Store $session) => $session->put('name', 'Anne'));
 
-            $server = $this->createUnblockedHost($driver, 1);
+            $server = $this->createUnblockedHost($driver, 1, $isEncrypted);
             (new SetRequestForConsole())->bootstrap($server);
             $connection = $server->make('session')->driver();
             $connection->setId($id);

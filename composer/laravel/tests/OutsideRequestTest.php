@@ -52,6 +52,71 @@ final class OutsideRequestTest extends LaravelTestCase
         self::assertFalse($this->client()->sessionExists($this->id, $this->prefix));
     }
 
+    /** @return array<string, array{bool, bool}> */
+    public static function provideSecondReads(): array
+    {
+        return ['missing' => [false, false], 'ID in use again' => [true, false], 'forgotten' => [false, true]];
+    }
+
+    /** @dataProvider provideSecondReads */
+    #[DataProvider('provideSecondReads')]
+    public function testSecondReadDoesNotLetAnOlderStoreUndoLogout(bool $isIdReused, bool $isForgotten): void
+    {
+        $app = $this->createConsoleApplication();
+        $older = clone $this->startSession($app);
+        if ($isForgotten) {
+            $this->readManySessions($older->getHandler());
+        }
+        $this->visit($this->id, static fn (Store $session) => $session->invalidate());
+        if ($isIdReused) {
+            $this->visit($this->id, static fn () => null);
+        }
+        $this->startSession($app);
+        $older->put('online', true);
+        $older->save();
+        self::assertNull($this->startSession($this->createConsoleApplication())->get('n'));
+        self::assertStringContainsString('"reason":"destroyed"', $this->log->lines[0]);
+    }
+
+    public function testSecondReadInARequestDoesNotUndoLogout(): void
+    {
+        $this->visit($this->id, function (Store $session): void {
+            $session->save();
+            $this->visit($this->id, static fn (Store $other) => $other->invalidate());
+            $session->start();
+        });
+        self::assertFalse($this->client()->sessionExists($this->id, $this->prefix));
+    }
+
+    public function testWriteFollowsTheLatestRead(): void
+    {
+        $app = $this->createConsoleApplication();
+        $this->startSession($app);
+        $this->visit($this->id, static fn (Store $session) => $session->put('n', 2));
+        $session = $this->startSession($app);
+        $session->increment('n');
+        $session->save();
+        self::assertSame(3, $this->startSession($this->createConsoleApplication())->get('n'));
+    }
+
+    public function testWriteToForgottenSessionIsRejected(): void
+    {
+        $session = $this->startSession($this->createConsoleApplication());
+        $this->readManySessions($session->getHandler());
+        $session->put('n', 'stale');
+        $session->save();
+        self::assertStringContainsString('"reason":"forgotten"', $this->log->lines[0]);
+        self::assertSame(1, $this->startSession($this->createConsoleApplication())->get('n'));
+
+        $session->regenerate();
+        $session->save();
+        self::assertTrue($this->client()->sessionExists($session->getId(), $this->prefix), 'regenerated ID');
+        $session->setId(null);
+        $session->start();
+        $session->save();
+        self::assertTrue($this->client()->sessionExists($session->getId(), $this->prefix), 'new ID');
+    }
+
     public function testLastWriteWinsIfLockingIsOff(): void
     {
         $config = ['coatcheck.session' => ['prefix' => $this->prefix, 'locking' => false]];
@@ -125,6 +190,14 @@ final class OutsideRequestTest extends LaravelTestCase
         $app = $this->createApplication($config);
         $app->bootstrapWith([SetRequestForConsole::class]);
         return $app;
+    }
+
+    private function readManySessions(\SessionHandlerInterface $handler): void
+    {
+        for ($count = 0; $count < 3; $count++) {
+            $id = $this->visit(null, static fn (Store $session) => $session->put('text', str_repeat('x', 800_000)))['laravel_session'];
+            $handler->read($id);
+        }
     }
 
     private function createRequest(): Request

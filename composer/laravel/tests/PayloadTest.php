@@ -52,4 +52,26 @@ final class PayloadTest extends TestCase
             self::assertSame($want, (new Payload($serialization, $encrypter))->compare(...$ciphertexts), "encrypted $serialization");
         }
     }
+
+    /**
+     * @param array<string, mixed> $changes
+     *
+     * @dataProvider provideChanges
+     */
+    #[DataProvider('provideChanges')]
+    public function testIsOnlyNavigationRejectsChangedData(array $changes, Difference $difference): void
+    {
+        $changed = array_filter(array_replace(self::STORED, $changes));
+        foreach (['php' => serialize(...), 'json' => json_encode(...)] as $serialization => $encode) {
+            $isOnlyNavigation = (new Payload($serialization))->isOnlyNavigation($encode(self::STORED), $encode($changed));
+            self::assertSame($difference !== Difference::Data, $isOnlyNavigation, $serialization);
+        }
+    }
+
+    public function testIsOnlyNavigationRejectsWhatItCannotDecode(): void
+    {
+        $payload = new Payload();
+        self::assertFalse($payload->isOnlyNavigation('a:1:{s:1:"k";C:4:"Cart":1:{1}}', 'a:1:{s:1:"k";C:4:"Cart":1:{2}}'));
+        self::assertFalse($payload->isOnlyNavigation('first', 'second'));
+    }
 }

@@ -35,7 +35,7 @@ final class ThrowsTagsTest extends TestCase
         'Labeler' => ['__construct', 'formatId', 'keyPath', 'find'],
         'LimiterTrait' => ['sleep'],
         'LockWaited' => ['__construct'],
-        'Payload' => ['__construct', 'format', 'compare', 'equalsExceptBookkeeping'],
+        'Payload' => ['__construct', 'format', 'compare', 'equalsExceptBookkeeping', 'isOnlyNavigation'],
         'RedisKeyspace' => ['__construct', 'fromConnection', 'qualifyPrefix'],
         'ReplacedIds' => ['__construct'],
         'RequestTracker' => ['__construct', 'isHandlingRequest'],

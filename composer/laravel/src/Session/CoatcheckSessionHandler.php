@@ -8,6 +8,7 @@ use Coatcheck\BusyException;
 use Coatcheck\Client\ClientInterface;
 use Coatcheck\Client\ManagedSession;
 use Coatcheck\Client\SessionHandle;
+use Coatcheck\Client\SessionHistory;
 use Coatcheck\Client\SessionOptions;
 use Coatcheck\Client\UserSessions;
 use Coatcheck\Exception as CoatcheckException;
@@ -58,7 +59,11 @@ final class CoatcheckSessionHandler implements \SessionHandlerInterface, Existen
 
     private ?string $lastError = null;
 
+    /** True from the generation of a new ID until an unread ID is written. */
+    private bool $expectsNewId = false;
+
     private readonly ReplacedIds $replacedIds;
+    private readonly SessionHistory $history;
 
     public function __construct(
         private readonly ClientInterface $client,
@@ -69,6 +74,7 @@ final class CoatcheckSessionHandler implements \SessionHandlerInterface, Existen
         private readonly Labeler $labeler = new Labeler(),
     ) {
         $this->replacedIds = new ReplacedIds($client, $options->waitSeconds);
+        $this->history = new SessionHistory($options);
     }
 
     public function open(string $path, string $name): bool
@@ -111,15 +117,17 @@ final class CoatcheckSessionHandler implements \SessionHandlerInterface, Existen
             $this->isStale = [];
             $this->lastError = null;
         }
+        if ($this->request->isAbsent()) {
+            return $this->readOutsideRequest($id);
+        }
         $isReadOnly = $this->request->isReadOnly();
         $session = $this->sessions[$id] ?? null;
         if ($session === null || !$session->isOwnedByProcess()) {
             $session = $this->createSession($id);
             $this->sessions[$id] = $session;
         }
-        $opened = $session->open(match (true) {
+        $opened = $session->reopen(match (true) {
             $isReadOnly => SessionOptions::UNLOCKED,
-            $this->request->isAbsent() => $this->options->lockingOutsideRequest(),
             $this->request->usesMergeMode() => SessionOptions::MERGE,
             default => null,
         });
@@ -143,7 +151,10 @@ final class CoatcheckSessionHandler implements \SessionHandlerInterface, Existen
     public function write(string $id, string $data): bool
     {
         if (!array_key_exists($id, $this->sessions)) {
-            return $this->writeUnread($id, $data);
+            $session = $this->history->find($id);
+            return $session === null
+                ? $this->writeUnread($id, $data)
+                : $session->hasBase() && $session->isOwnedByProcess() && $this->commit($session, $data);
         }
         $session = $this->sessions[$id];
         if ($session?->opened === null || !$session->isOwnedByProcess()) {
@@ -157,8 +168,13 @@ final class CoatcheckSessionHandler implements \SessionHandlerInterface, Existen
     /** @throws CoatcheckException if the request fails */
     public function destroy(string $id): bool
     {
-        ($this->sessions[$id] ?? $this->createSession($id))->destroy();
-        $this->sessions[$id] = null;
+        $session = $this->sessions[$id] ?? $this->history->find($id) ?? $this->createSession($id);
+        $session->destroy();
+        if (!array_key_exists($id, $this->sessions) && $this->request->isAbsent()) {
+            $this->history->remember($session);
+        } else {
+            $this->sessions[$id] = null;
+        }
         return true;
     }
 
@@ -219,6 +235,7 @@ final class CoatcheckSessionHandler implements \SessionHandlerInterface, Existen
      */
     public function setExists($value): static
     {
+        $this->expectsNewId = !$value;
         $this->predecessors = $value ? [] : array_values(array_filter($this->sessions));
         return $this;
     }
@@ -240,6 +257,18 @@ final class CoatcheckSessionHandler implements \SessionHandlerInterface, Existen
         $this->endRequest();
     }
 
+    private function readOutsideRequest(string $id): string
+    {
+        $session = $this->sessions[$id] ?? $this->history->find($id);
+        unset($this->sessions[$id]);
+        // A read-only route's session stays read-only when a streamed response starts it again.
+        $isReadOnly = $this->request->isReadOnly();
+        $session = $session?->isOwnedByProcess() ? $session : $this->createSession($id);
+        $opened = $this->history->read($session);
+        $session->isReadonly = $isReadOnly;
+        return $opened->data;
+    }
+
     /** @return bool false if changes were rejected */
     private function commit(ManagedSession $session, string $data): bool
     {
@@ -258,7 +287,11 @@ final class CoatcheckSessionHandler implements \SessionHandlerInterface, Existen
         try {
             $session->commit($data, $label, isBookkeeping: $difference === Difference::Navigation);
         } catch (RefusedException $e) {
-            if ($e->getReason() === 'destroyed') {
+            // The daemon cannot see into an encrypted session, and does not know which keys were flashed.
+            if ($e->getReason() === 'conflict' && $session->rebase($this->payload->isOnlyNavigation(...))) {
+                return $this->commit($session, $data);
+            }
+            if ($e->getReason() === 'destroyed' && $this->history->find($session->id) !== $session) {
                 $this->isStale[$session->id] = true;
             }
             if ($e->getReason() === 'full' || !$this->payload->equalsExceptBookkeeping($data, $session->data)) {
@@ -278,8 +311,18 @@ final class CoatcheckSessionHandler implements \SessionHandlerInterface, Existen
         if ($this->created?->id === $id) {
             return $this->commit($this->created, $data);
         }
+        $isNewId = $this->expectsNewId;
+        // Several stores can share the handler, so the new ID might be another store's.
+        if ($this->history->rejectsUnknownIds() && (!$isNewId || $this->client->sessionExists($id, $this->options->prefix))) {
+            $this->reportRejectedWrite($id, SessionHistory::createRejection());
+            return false;
+        }
         $session = $this->createSession($id);
         $session->commit($data, $this->findLabel($id));
+        $this->expectsNewId = false;
+        if ($isNewId && $this->request->isAbsent()) {
+            $this->history->remember($session);
+        }
         // Other requests can now use the ID, so later writes must check for conflicts.
         $session->locking = $this->options->locking;
         $this->created = $session;

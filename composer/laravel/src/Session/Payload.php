@@ -6,6 +6,7 @@ namespace Coatcheck\Laravel\Session;
 
 use Illuminate\Contracts\Encryption\DecryptException;
 use Illuminate\Contracts\Encryption\Encrypter;
+use Illuminate\Support\Arr;
 
 /**
  * Decodes and compares Laravel session payloads.
@@ -59,6 +60,36 @@ final class Payload
     }
 
     /**
+     * Reports whether $later is what a page view makes of $base: it may differ in the previous URL and
+     * the list of flashed keys, and lack keys that were flashed. Unlike compare(), this is exact.
+     */
+    public function isOnlyNavigation(string $base, string $later): bool
+    {
+        $before = $this->decodeLosslessly($base);
+        $after = $this->decodeLosslessly($later);
+        if ($before === null || $after === null) {
+            return false;
+        }
+        foreach ([...Arr::get($before, '_flash.old', []), ...Arr::get($before, '_flash.new', [])] as $key) {
+            if (!Arr::has($after, $key)) {
+                Arr::forget($before, $key);
+            }
+        }
+        unset($before['_previous'], $before['_flash'], $after['_previous'], $after['_flash']);
+        return serialize($before) === serialize($after);
+    }
+
+    /** @return array<mixed>|null null if the attributes cannot stand for the payload in a comparison */
+    private function decodeLosslessly(string $data): ?array
+    {
+        $plaintext = $this->decrypt($data);
+        $attributes = $this->decode($plaintext);
+        // Without its class, a Serializable object loses its contents.
+        $isLossless = $this->serialization === 'json' || serialize($attributes) === $plaintext;
+        return $isLossless ? $attributes : null;
+    }
+
+    /**
      * Also omits nested entries with the same keys. That can only affect the contention report,
      * never what is stored.
      */
@@ -72,12 +103,17 @@ final class Payload
     private function omitBookkeeping(string $data): string
     {
         $data = $this->decrypt($data);
-        $attributes = match (true) {
-            $data === '' => [],
-            $this->serialization === 'json' => json_decode($data, true),
-            default => @unserialize($data, ['allowed_classes' => false]),
-        };
-        return is_array($attributes) ? serialize(array_diff_key($attributes, array_flip(self::BOOKKEEPING_KEYS))) : $data;
+        $attributes = $data === '' ? [] : $this->decode($data);
+        return $attributes === null ? $data : serialize(array_diff_key($attributes, array_flip(self::BOOKKEEPING_KEYS)));
+    }
+
+    /** @return array<mixed>|null */
+    private function decode(string $plaintext): ?array
+    {
+        $attributes = $this->serialization === 'json'
+            ? json_decode($plaintext, true)
+            : @unserialize($plaintext, ['allowed_classes' => false]);
+        return is_array($attributes) ? $attributes : null;
     }
 
     private function decrypt(string $data): string

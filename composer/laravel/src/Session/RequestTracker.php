@@ -9,8 +9,9 @@ use Illuminate\Routing\Events\RouteMatched;
 use Illuminate\Session\Middleware\StartSession;
 
 /**
- * Tracks whether the application is handling an HTTP request. The container's request does not tell,
- * because the console binds one too. Nor does the SAPI, because workers and feature tests use the CLI.
+ * Tracks whether the application is handling an HTTP request. Under a web server it always is. The CLI
+ * runs commands, but also the requests of workers and feature tests, and the container has a request
+ * in either case.
  *
  * @internal
  */
@@ -33,6 +34,6 @@ final class RequestTracker
 
     public function isHandlingRequest(): bool
     {
-        return $this->isHandlingRequest;
+        return PHP_SAPI !== 'cli' || $this->isHandlingRequest;
     }
 }

@@ -10,6 +10,7 @@ use Coatcheck\Client\ManagedSession;
 use Coatcheck\Client\Process;
 use Coatcheck\Client\RequestContext;
 use Coatcheck\Client\SessionHandle;
+use Coatcheck\Client\SessionHistory;
 use Coatcheck\Client\SessionLabel;
 use Coatcheck\Client\SessionOpenResult;
 use Coatcheck\Client\SessionOptions;
@@ -37,6 +38,7 @@ final class CoatcheckSessionHandler extends AbstractSessionHandler
     private const ATTRIBUTES = '_sf2_attributes';
 
     private readonly SessionOptions $options;
+    private readonly SessionHistory $history;
 
     /** The attribute path of the label. If it is empty, the label comes from a firewall's token. */
     private readonly string $labelKey;
@@ -81,6 +83,7 @@ final class CoatcheckSessionHandler extends AbstractSessionHandler
         $options['label_key'] = self::ATTRIBUTES . '.' . ($this->labelKey ?: StoredToken::ATTRIBUTE_PREFIX . '*');
         $options['merge_keys'] = self::qualifyMergeKeys($options['merge_keys'] ?? []);
         $this->options = new SessionOptions($options);
+        $this->history = new SessionHistory($this->options);
     }
 
     public function open($savePath, $sessionName): bool
@@ -124,7 +127,10 @@ final class CoatcheckSessionHandler extends AbstractSessionHandler
      */
     public function write(#[\SensitiveParameter] $sessionId, $data): bool
     {
-        $session = $this->session?->id === $sessionId ? $this->session : null;
+        $session = $this->findSession($sessionId);
+        if ($session === null && $this->history->rejectsUnknownIds()) {
+            return $this->handleRejectedWrite($this->createSession($sessionId), $data, SessionHistory::createRejection());
+        }
         $denial = $session?->explainWriteDenial($data);
         if ($denial !== null) {
             $e = ExceptionFactory::create(RefusedException::class, $denial, ['reason' => 'readonly']);
@@ -211,7 +217,11 @@ final class CoatcheckSessionHandler extends AbstractSessionHandler
 
     protected function doDestroy(#[\SensitiveParameter] string $sessionId): bool
     {
-        $session = $this->session?->id === $sessionId && $this->session->isOwnedByProcess() ? $this->session : null;
+        $session = $this->findSession($sessionId);
+        $session = $session?->isOwnedByProcess() ? $session : null;
+        if ($this->isWriting && $session?->opened->isFound === false && !$session->opened->isLocked) {
+            return true; // whatever is stored by now is another request's
+        }
         if ($this->isWriting && $session !== null) {
             // This destroy stands in for an empty write, so it must pass the fencing check. Commit
             // first, and hold the lock until the session is deleted.
@@ -222,7 +232,7 @@ final class CoatcheckSessionHandler extends AbstractSessionHandler
             }
         }
         ($session ?? $this->createSession($sessionId))->destroy();
-        if ($session !== null) {
+        if ($session === $this->session) {
             $this->session = null;
         }
         return true;
@@ -230,11 +240,13 @@ final class CoatcheckSessionHandler extends AbstractSessionHandler
 
     private function openSession(#[\SensitiveParameter] string $id): SessionOpenResult
     {
+        $isOutsideRequest = $this->requests !== null && $this->requests->getMainRequest() === null;
         if ($this->session?->id !== $id || !$this->session->isOwnedByProcess()) {
             $this->close(); // releases an ID that strict mode rejected
-            $this->session = $this->createSession($id);
+            $earlier = $isOutsideRequest ? $this->history->find($id) : null;
+            $this->session = $earlier?->isOwnedByProcess() ? $earlier : $this->createSession($id);
         }
-        $opened = $this->session->open($this->selectLockingMode());
+        $opened = $isOutsideRequest ? $this->history->read($this->session) : $this->session->open($this->selectLockingMode());
         if ($this->session->lacksLock()) {
             $this->logLockTimeout($id, $opened);
         }
@@ -245,21 +257,23 @@ final class CoatcheckSessionHandler extends AbstractSessionHandler
     private function selectLockingMode(): string
     {
         $request = $this->requests?->getMainRequest();
-        if ($this->requests !== null && $request === null) {
-            return $this->options->lockingOutsideRequest();
-        }
         // A route can override the locking mode with the _session_locking attribute.
         return SessionOptions::parseLockingMode($request?->attributes->get('_session_locking') ?? $this->options->locking);
+    }
+
+    private function findSession(#[\SensitiveParameter] string $id): ?ManagedSession
+    {
+        return $this->session?->id === $id ? $this->session : $this->history->find($id);
     }
 
     /** MigratingSessionHandler writes without reading first, but a write needs a fencing token. */
     private function findOrFetchSession(#[\SensitiveParameter] string $id): ManagedSession
     {
-        if ($this->session?->id === $id) {
-            return $this->session;
+        $session = $this->findSession($id);
+        if ($session === null) {
+            $session = $this->createSession($id);
+            $session->open(SessionOptions::MERGE);
         }
-        $session = $this->createSession($id);
-        $session->open(SessionOptions::MERGE);
         return $session;
     }
 

@@ -54,6 +54,7 @@ final class OutsideRequestTest extends TestCase
             $server = $createHandler();
             self::assertSame('first', $server->read($this->id), $name);
             self::assertSame('first', $this->visit($createHandler(), 'first'), $name);
+            $server->read(bin2hex(random_bytes(16)));
             self::assertTrue($server->write($this->id, 'online'), $name);
             self::assertSame('online', $this->visit($createHandler(), 'last'), $name);
         }
@@ -69,6 +70,49 @@ final class OutsideRequestTest extends TestCase
         self::assertFalse($server->write($this->id, 'stale'));
         self::assertSame('conflict', $server->lastError());
         self::assertSame('newer', $server->read($this->id));
+    }
+
+    public function testWriteToAnEarlierSessionDoesNotReplaceNewerData(): void
+    {
+        $this->visit($this->createHandler(), 'first');
+        $server = $this->createHandler();
+        $server->read($this->id);
+        $server->open('', 'PHPSESSID');
+        $server->read(bin2hex(random_bytes(16)));
+        $this->visit($this->createHandler(), 'newer');
+        self::assertFalse($server->write($this->id, 'stale'));
+        self::assertFalse($server->write($this->id, ''));
+        self::assertSame('conflict', $server->lastError());
+        self::assertSame('newer', $server->read($this->id));
+    }
+
+    public function testWriteToAnEarlierSessionDoesNotUndoLogout(): void
+    {
+        $this->visit($this->createHandler(), 'logged in');
+        $server = $this->createHandler();
+        $server->read($this->id);
+        $server->read(bin2hex(random_bytes(16)));
+        self::client()->destroySession($this->id, prefix: 'outside');
+        self::assertFalse($server->write($this->id, 'logged in, online'));
+        self::assertSame('', $server->read($this->id));
+        self::assertFalse($server->write($this->id, 'logged in, online'), 'after a second read');
+        self::assertFalse(self::client()->sessionExists($this->id, 'outside'));
+    }
+
+    public function testWriteToForgottenSessionIsRejected(): void
+    {
+        $this->visit($this->createHandler(), 'first');
+        $server = $this->createHandler();
+        $server->read($this->id);
+        for ($count = 0; $count < 3; $count++) {
+            $newId = bin2hex(random_bytes(16));
+            $server->read($newId);
+            self::assertTrue($server->write($newId, str_repeat('x', 1_100_000)));
+        }
+        self::assertFalse($server->write($this->id, 'stale'));
+        self::assertSame('forgotten', $server->lastError());
+        self::assertSame('first', $server->read($this->id));
+        self::assertTrue($server->write($this->id, 'current'));
     }
 
     public function testLastWriteWinsIfLockingIsOff(): void

@@ -199,6 +199,8 @@ type Stats struct {
 	UnevictableBytes int64 `cbor:"10,keyasint,omitzero"` // the part of Bytes used by named locks and unevictable values
 	LabeledBytes     int64 `cbor:"11,keyasint,omitzero"` // the part of Bytes used by labeled sessions
 	EvictedLabeled   int64 `cbor:"12,keyasint,omitzero"` // the labeled sessions among EvictedSessions
+
+	IsEvictingProtected bool `cbor:"13,keyasint,omitzero"` // a protected session was evicted within the last minute
 }
 
 // omitServerTotals clears the counters that cover the whole server rather than the selected shards.
@@ -221,6 +223,7 @@ func (c *GetStats) merge(parts []Command) {
 		sum.UnevictableBytes += part.UnevictableBytes
 		sum.LabeledBytes += part.LabeledBytes
 		sum.EvictedLabeled += part.EvictedLabeled
+		sum.IsEvictingProtected = sum.IsEvictingProtected || part.IsEvictingProtected
 		sum.EvictedSessions += part.EvictedSessions
 		sum.NearCacheBytes += part.NearCacheBytes
 		if part.Limit != 0 && (sum.Limit == 0 || part.Limit < sum.Limit) {

@@ -262,8 +262,8 @@ type Limits struct {
 type Memory struct {
 	// Limit bounds the estimated memory usage of all stored data; 0 means unlimited. auto is a
 	// quarter of the host's memory, the cgroup's memory or the data directory's file system,
-	// whichever is smallest. At the limit, cache entries and the least recently used sessions are
-	// evicted. Sessions and values are each guaranteed half of it. Locks are never evicted.
+	// whichever is smallest. At the limit, the least recently used cache entries and sessions are
+	// evicted, apart from a guaranteed share for each kind. Locks are never evicted.
 	Limit AutoSize `key:"limit" default:"auto" min:"0" max:"16777216MiB"`
 
 	// Eviction selects the values that may be evicted at a memory limit, like maxmemory-policy in

@@ -2,6 +2,7 @@ package store
 
 import (
 	"fmt"
+	"strconv"
 	"testing"
 	"time"
 
@@ -32,6 +33,33 @@ func BenchmarkSet(b *testing.B) {
 				fx.store.Apply(c)
 			}
 		})
+	}
+}
+
+// BenchmarkSetInFullStore measures a cache write that evicts, while newer sessions exceed their shares.
+func BenchmarkSetInFullStore(b *testing.B) {
+	const limit = 32 << 20
+	fx := newFixture(b)
+	fx.store = New(Limits{Total: limit})
+	now := fx.now
+	fx.now += 24 * time.Hour.Milliseconds()
+	for i := range 8000 {
+		fx.mustVisit(fmt.Sprint("visitor", i), string(make([]byte, 2000)))
+		if i%2 == 0 {
+			fx.mustVisit(fmt.Sprint("visitor", i), string(make([]byte, 2000)))
+		}
+	}
+	c := &command.Set{Header: command.Header{Now: now, Keyspace: fx.keyspace}, Value: randomBytes(900), Evictable: true}
+	write := func(i int) {
+		c.Key = strconv.AppendInt(c.Key[:0], int64(i), 10)
+		fx.store.Apply(c)
+	}
+	for i := range limit / len(c.Value) {
+		write(-i)
+	}
+	b.ReportAllocs()
+	for i := 1; b.Loop(); i++ {
+		write(i)
 	}
 }
 

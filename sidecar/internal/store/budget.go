@@ -4,8 +4,14 @@ import "github.com/coatcheck/coatcheck/sidecar/internal/command"
 
 // This file divides a memory limit among the classes of entries. See docs/decisions/memory.md.
 
-// lockReserveDivisor sizes the part of a limit that only named locks may use.
-const lockReserveDivisor = 32
+const (
+	// lockReserveDivisor sizes the part of a limit that only named locks may use.
+	lockReserveDivisor = 32
+	// valueShareDivisor sizes the part of the capacity that values are guaranteed.
+	valueShareDivisor = 8
+	// probationaryShareDivisor sizes the part of the sessions' room that the cache cannot take from new sessions.
+	probationaryShareDivisor = 16
+)
 
 // demand is the additional memory that a write needs.
 type demand struct {
@@ -22,7 +28,7 @@ type demand struct {
 // smallWriteDivisor sizes the largest write that may take from the values' share as a last resort.
 const smallWriteDivisor = 256
 
-// isSmall reports whether it takes a hundred or more such entries to fill the values' share.
+// isSmall reports whether it takes about thirty or more such entries to fill the values' share.
 func (d demand) isSmall(limit int64) bool { return d.bytes+d.replacedBytes <= limit/smallWriteDivisor }
 
 // noDemand fits whenever the store is within its limit.
@@ -31,7 +37,7 @@ var noDemand = demand{class: command.EvictableValues}
 // budget describes how a limit would be used if a demand were granted. All fields are in bytes.
 type budget struct {
 	// capacity is what sessions and values divide: the limit without the lock reserve and the near
-	// caches. Each side is guaranteed half of it, and may borrow what the other does not use.
+	// caches.
 	capacity int64
 
 	sessions    int64
@@ -55,7 +61,15 @@ func (u *usage) budget(d demand) budget {
 	}
 }
 
-func (b budget) share() int64 { return b.capacity / 2 }
+func (b budget) maxUnevictable() int64 { return b.capacity / 2 }
+
+func (b budget) valueShare() int64 { return b.capacity / valueShareDivisor }
+
+// sessionRoom is what the sessions' shares divide: all that values neither hold within their share
+// nor hold unevictably.
+func (b budget) sessionRoom() int64 {
+	return b.capacity - max(b.unevictable, min(b.values(), b.valueShare()))
+}
 
 func (b budget) values() int64 { return b.evictable + b.unevictable }
 
@@ -76,14 +90,14 @@ func (u *usage) fits(d demand) bool {
 
 // borrowsUnevictable reports whether d would take memory that sessions could never reclaim.
 func (b budget) borrowsUnevictable(d demand) bool {
-	return d.class.IsUnevictable() && b.unevictable > b.share()
+	return d.class.IsUnevictable() && b.unevictable > b.maxUnevictable()
 }
 
 // canReserve reports whether bytes may be taken out of the capacity.
 func (u *usage) canReserve(bytes int64) bool {
 	b := u.budget(noDemand)
 	b.capacity -= bytes
-	return u.limit == 0 || b.capacity >= u.limit/4 && b.unevictable <= b.share()
+	return u.limit == 0 || b.capacity >= u.limit/4 && b.unevictable <= b.maxUnevictable()
 }
 
 // surplus holds, for each class, the bytes that may be evicted.
@@ -98,18 +112,20 @@ func (u *usage) surplus(b budget, d demand) (s surplus) {
 	wanted = held
 	wanted[d.class] += d.bytes
 
-	s[command.Tombstones] = held[command.Tombstones]
-	s[command.EvictableValues] = min(u.budget(noDemand).evictable, b.values()-b.share())
-	if d.class.IsSession() || b.sessions > b.share() {
-		room := max(b.share(), b.capacity-b.values())
-		labeledShare := room - room/4
-		protectedShare := (room - min(wanted[command.LabeledSessions], labeledShare)) / 2
+	room := b.sessionRoom()
+	labeledShare := room - room/4
+	protectedShare := (room - min(wanted[command.LabeledSessions], labeledShare)) / 2
+	beyondShare := func(class command.MemoryClass, share int64) int64 { return min(held[class], wanted[class]-share) }
 
-		s[command.ProbationarySessions] = held[command.ProbationarySessions]
-		if !d.isImport {
-			s[command.ProtectedSessions] = min(held[command.ProtectedSessions], wanted[command.ProtectedSessions]-protectedShare)
-			s[command.LabeledSessions] = min(held[command.LabeledSessions], wanted[command.LabeledSessions]-labeledShare)
-		}
+	s[command.Tombstones] = held[command.Tombstones]
+	s[command.EvictableValues] = min(u.budget(noDemand).evictable, b.values()-b.valueShare())
+	s[command.ProbationarySessions] = held[command.ProbationarySessions]
+	if competesWithCache := !d.class.IsSession() || s[command.EvictableValues] > 0; competesWithCache {
+		s[command.ProbationarySessions] = beyondShare(command.ProbationarySessions, room/probationaryShareDivisor)
+	}
+	if !d.isImport {
+		s[command.ProtectedSessions] = beyondShare(command.ProtectedSessions, protectedShare)
+		s[command.LabeledSessions] = beyondShare(command.LabeledSessions, labeledShare)
 	}
 	for class := range s {
 		s[class] = max(0, s[class])
@@ -124,11 +140,11 @@ func (u *usage) canFitByEvicting(d demand) bool {
 	}
 	b := u.budget(d)
 	s := u.surplus(b, d)
-	sessions := s[command.ProbationarySessions] + s[command.ProtectedSessions] + s[command.LabeledSessions]
-	if d.class.IsSession() {
-		sessions = max(0, sessions-d.replacedBytes)
+	sessions := s[command.ProtectedSessions] + s[command.LabeledSessions]
+	if d.class.IsSession() { // once the cache is down to its share, no probationary session is spared
+		sessions = max(0, sessions+u.classBytes[command.ProbationarySessions].Load()-d.replacedBytes)
 	} else {
-		sessions = min(sessions, max(0, b.sessions-b.share()))
+		sessions += s[command.ProbationarySessions]
 	}
 	return !b.borrowsUnevictable(d) && b.deficit() <= s[command.Tombstones]+s[command.EvictableValues]+sessions
 }

@@ -3,18 +3,19 @@ package store
 import (
 	"cmp"
 	"iter"
+	"math"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 )
 
 // evictionOrder lists the classes from which entries are evicted while they have a surplus. The
-// classes of one step compete by recency of use.
+// classes of one step compete by recency of use. Values must come first in theirs.
 var evictionOrder = [...][]command.MemoryClass{
 	{command.Tombstones},
-	{command.EvictableValues},
-	{command.ProbationarySessions, command.ProtectedSessions, command.LabeledSessions},
+	{command.EvictableValues, command.ProbationarySessions, command.ProtectedSessions, command.LabeledSessions},
 }
 
 // evictor evicts entries on behalf of one command. The caller must not hold a shard mutex.
@@ -127,18 +128,45 @@ func largestFirst(tenants []*tenant, classes []command.MemoryClass) []*tenant {
 	})
 }
 
+// evictFromTenant evicts the tenant's least recently used entry of the classes, and reports whether
+// there was one.
 func (e *evictor) evictFromTenant(t *tenant, classes []command.MemoryClass) bool {
-	if classes[0] == command.EvictableValues {
-		return e.evictValue(t)
+	if classes[0] != command.EvictableValues {
+		return e.evictSession(t, classes)
 	}
-	return e.evictSession(t, classes)
+	sessionClasses := classes[1:]
+	oldestSession := e.findOldestSession(t, sessionClasses, nil)
+	return e.evictValue(t, oldestSession.usedUntil) ||
+		e.evictSession(t, sessionClasses) ||
+		e.evictValue(t, math.MaxInt64) // the older sessions are locked
 }
 
 func (e *evictor) recordEviction(t *tenant, class command.MemoryClass, bytes int64) {
 	e.evicted++
 	e.freedBytes += bytes
-	t.usage.evicted[class].Add(1)
-	e.store.total.evicted[class].Add(1)
+	for _, u := range [...]*usage{&t.usage, &e.store.total} {
+		u.evicted[class].Add(1)
+		if class == command.ProtectedSessions {
+			u.protectedEvictedAt.Store(e.header.Now)
+		}
+	}
+}
+
+// evictionWarningPeriod is how long after its last victim an eviction is reported as ongoing.
+const evictionWarningPeriod = time.Minute
+
+func (u *usage) isEvictingProtected(now int64) bool {
+	evictedAt := u.protectedEvictedAt.Load()
+	return evictedAt != 0 && now-evictedAt < evictionWarningPeriod.Milliseconds()
+}
+
+// CountEvictions returns how many entries of a class this store has evicted from a tenant.
+func (s *Store) CountEvictions(tenant string, class command.MemoryClass) int64 {
+	t := s.tenants.Load().find(tenant)
+	if t == nil {
+		return 0
+	}
+	return t.usage.evicted[class].Load()
 }
 
 func (s *Store) mayEvict(shard int) bool { return s.canEvict == nil || s.canEvict(shard) }
@@ -160,7 +188,8 @@ const headroomDivisor = 32
 func (s *Store) Excess(heldShards int64) iter.Seq[Excess] {
 	return func(yield func(Excess) bool) {
 		yieldExcess := func(tenant string, u *usage) bool {
-			bytes := u.budget(noDemand).deficit() + u.limit/headroomDivisor
+			b := u.budget(noDemand)
+			bytes := b.deficit() + min(u.backgroundFragmentation.Load(), b.evictable) + u.limit/headroomDivisor
 			if u.limit == 0 || bytes <= 0 {
 				return true
 			}

@@ -96,31 +96,46 @@ func (sh *shard) publishOldest(class command.MemoryClass) {
 	}
 }
 
+// sessionCandidate is the least recently used session of a class and shard.
+type sessionCandidate struct {
+	class     command.MemoryClass
+	shard     int
+	usedUntil int64 // math.MaxInt64 if there is no such session
+}
+
+// shardSets has a set of shards for each class of sessions.
+type shardSets [command.SessionClassCount][command.Shards]bool
+
+// findOldestSession selects the least recently used session of the classes. excluded may be nil.
+func (e *evictor) findOldestSession(t *tenant, classes []command.MemoryClass, excluded *shardSets) sessionCandidate {
+	oldest := sessionCandidate{usedUntil: math.MaxInt64}
+	for _, class := range classes {
+		for i := range command.Shards {
+			used := t.oldestUse[class][i].Load()
+			isOlder := used != 0 && used < oldest.usedUntil
+			if isOlder && (excluded == nil || !excluded[class][i]) && e.store.mayEvict(i) {
+				oldest = sessionCandidate{class: class, shard: i, usedUntil: used}
+			}
+		}
+	}
+	return oldest
+}
+
 // evictSession evicts the tenant's least recently used session of the classes, and reports whether
 // there was one.
 func (e *evictor) evictSession(t *tenant, classes []command.MemoryClass) bool {
-	var exhausted [command.SessionClassCount][command.Shards]bool
+	var exhausted shardSets
 	for {
-		var victimShard *shard
-		var victimClass command.MemoryClass
-		oldest := int64(math.MaxInt64)
-		for _, class := range classes {
-			for i := range command.Shards {
-				used := t.oldestUse[class][i].Load()
-				if used != 0 && used < oldest && !exhausted[class][i] && e.store.mayEvict(i) {
-					oldest, victimShard, victimClass = used, &t.shards[i], class
-				}
-			}
-		}
-		if victimShard == nil {
+		victim := e.findOldestSession(t, classes, &exhausted)
+		if victim.usedUntil == math.MaxInt64 {
 			return false
 		}
-		switch freed, isStale := victimShard.evictSession(victimClass, oldest, *e.header); {
+		switch freed, isStale := t.shards[victim.shard].evictSession(victim.class, victim.usedUntil, *e.header); {
 		case freed > 0:
-			e.recordEviction(t, victimClass, freed)
+			e.recordEviction(t, victim.class, freed)
 			return true
 		case !isStale:
-			exhausted[victimClass][victimShard.number] = true
+			exhausted[victim.class][victim.shard] = true
 		}
 	}
 }

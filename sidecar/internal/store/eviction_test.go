@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 	"github.com/coatcheck/coatcheck/sidecar/internal/command/commandtest"
@@ -189,7 +190,7 @@ func TestGuarantee7_FullStoreKeepsServing(t *testing.T) {
 				if got := fx.get("counter"); got != "1" {
 					t.Errorf("counter = %q, want it unchanged", got)
 				}
-				fx.assertPercent("values", 47, 97, command.EvictableValues)
+				fx.assertPercent("values", 11, 97, command.EvictableValues)
 			})
 		}
 	}
@@ -207,7 +208,7 @@ func TestEviction_CookielessFloodSparesProtectedSessions(t *testing.T) {
 	fx.apply(&command.SessionOpen{Header: forKey("reopened"), SameRequest: true})
 
 	fx.flood("bot", "token")
-	assertRejected(t, "a huge first visit", fx.visit("huge", strings.Repeat("x", floodLimit/2)), command.Full)
+	assertRejected(t, "a huge first visit", fx.visit("huge", strings.Repeat("x", floodLimit*9/10)), command.Full)
 
 	for id, want := range map[string]bool{"returned": true, "read": true, "successor": true, "reopened": false} {
 		if got := fx.hasSession(id); got != want {
@@ -291,11 +292,81 @@ func TestEviction_DividesMemoryIntoShares(t *testing.T) {
 	fx.assertPercent("labeled sessions", 71, 73, command.LabeledSessions)
 	fx.assertPercent("protected sessions", 11, 13, command.ProtectedSessions)
 
+	fx.now += 1000
 	fx.fillCache(2 * floodLimit)
+	fx.assertPercent("labeled sessions beside a busy cache", 62, 64, command.LabeledSessions)
+	fx.assertPercent("protected sessions beside a busy cache", 9, 11, command.ProtectedSessions)
+	fx.assertPercent("probationary sessions beside a busy cache", 4, 6, command.ProbationarySessions)
+
 	fx.flood("more", data)
-	fx.assertPercent("values", 47, 49, command.EvictableValues)
-	fx.assertPercent("labeled sessions beside a full cache", 35, 37, command.LabeledSessions)
-	fx.assertPercent("probationary sessions", 5, 7, command.ProbationarySessions)
+	fx.assertPercent("values beside a flood of sessions", 11, 13, command.EvictableValues)
+	fx.assertPercent("labeled sessions beside both", 62, 64, command.LabeledSessions)
+}
+
+// A replica knows nothing about reads, like a daemon that has restarted.
+func TestEviction_ComparesValuesAndSessionsByRecency(t *testing.T) {
+	writeCache := func(fx *fixture) { fx.fillCache(floodLimit * 3 / 4) }
+	sendRequests := func(kind string) func(*fixture) {
+		return func(fx *fixture) {
+			for i := range int(floodLimit * 3 / 4 / sessionCost(8, 800)) {
+				botRequests(fx)[kind](i)
+			}
+		}
+	}
+	for name, test := range map[string]struct {
+		older, newer func(*fixture)
+		spared       command.MemoryClass
+	}{
+		"idle cache":    {older: writeCache, newer: sendRequests("returning"), spared: command.ProtectedSessions},
+		"idle sessions": {older: sendRequests("cookieless"), newer: writeCache, spared: command.EvictableValues},
+	} {
+		leader := newFloodFixture(t, Limits{Total: floodLimit})
+		replica := newFloodFixture(t, Limits{Total: floodLimit})
+		leader.store.OnChange(func(record []byte) { restore(t, replica.store, record) })
+		test.older(leader)
+		leader.store.OnChange(func([]byte) {})
+		replica.now = leader.now
+		for _, fx := range []*fixture{leader, replica} {
+			fx.now++
+			test.newer(fx)
+			if stats := fx.memoryStats(); stats.Evicted+stats.EvictedSessions == 0 {
+				t.Errorf("%s: the store is not full", name)
+			}
+			if evicted := fx.store.CountEvictions("default", test.spared); evicted != 0 {
+				t.Errorf("%s: %d recent entries were evicted", name, evicted)
+			}
+		}
+	}
+}
+
+// Each new session would otherwise replace the previous one, which is older than the whole cache.
+func TestEviction_NewSessionsGainTheirShareFromABusyCache(t *testing.T) {
+	fx := newFloodFixture(t, Limits{Total: floodLimit})
+	fx.now += time.Hour.Milliseconds()
+	fx.fillCache(2 * floodLimit)
+	fx.now -= time.Hour.Milliseconds()
+	fx.flood("visitor", "token")
+	fx.assertPercent("probationary sessions", 4, 6, command.ProbationarySessions)
+}
+
+func TestStats_ReportEvictionOfProtectedSessionsWhileItLasts(t *testing.T) {
+	fx := newFloodFixture(t, Limits{Total: floodLimit})
+	for i := range 2000 {
+		botRequests(fx)["cookieless"](i)
+	}
+	if fx.memoryStats().IsEvictingProtected {
+		t.Error("the eviction of probationary sessions was reported")
+	}
+	for i := range 2000 {
+		botRequests(fx)["returning"](2000 + i)
+	}
+	if !fx.memoryStats().IsEvictingProtected {
+		t.Error("the eviction of protected sessions was not reported")
+	}
+	fx.now += evictionWarningPeriod.Milliseconds()
+	if fx.memoryStats().IsEvictingProtected {
+		t.Error("the eviction is still reported after it has stopped")
+	}
 }
 
 // In Redis, a regenerated ID leaves nothing behind.
@@ -440,8 +511,8 @@ func TestEviction_LockedSessionsDoNotBlockLogins(t *testing.T) {
 			size /= 2
 		}
 	}
-	fx.assertPercent("values", 48, 49, command.EvictableValues)
-	for i := range 100 {
+	fx.assertPercent("values", 12, 13, command.EvictableValues)
+	for i := range 50 { // as many as the cache has room for
 		if r := fx.visitAs("alice", fmt.Sprint("login", i), strings.Repeat("x", 2000)); !r.Applied {
 			t.Fatalf("login %d = %+v, want it applied", i, r)
 		}
@@ -546,6 +617,6 @@ func TestEvict_RepeatedRequestsDoNotAddUp(t *testing.T) {
 	if remaining := slices.Collect(fx.store.Excess(command.Shards)); len(remaining) != 0 {
 		t.Errorf("excess = %+v, want none", remaining)
 	}
-	fx.assertPercent("values", 46, 47, command.EvictableValues)
-	fx.assertPercent("sessions", 46, 47, command.ProbationarySessions)
+	fx.assertPercent("values", 11, 12, command.EvictableValues)
+	fx.assertPercent("sessions", 81, 82, command.ProbationarySessions)
 }

@@ -82,40 +82,50 @@ func (b *bucket) moveToClass(v *value, class command.MemoryClass) {
 	other.listIndex, v.listIndex = v.listIndex, other.listIndex
 }
 
-// evictValue evicts one of the tenant's values, and reports whether there was one.
-func (e *evictor) evictValue(t *tenant) bool {
+// LRU is approximated by sampling, as in Redis.
+const (
+	lruSamplesPerBucket = 5
+	lruSampleBuckets    = 8
+	// lruSampleShards is how many shards must yield only recent values before a session is evicted instead.
+	lruSampleShards = 4
+)
+
+// evictValue evicts one of the tenant's values that has not been used after a time in Unix
+// milliseconds, and reports whether it found one.
+func (e *evictor) evictValue(t *tenant, unusedAfter int64) bool {
 	if t.usage.classBytes[command.EvictableValues].Load() == 0 {
 		return false
 	}
-	for range command.Shards {
+	for visited, sampled := 0, 0; visited < command.Shards && sampled < lruSampleShards; visited++ {
 		sh := &t.shards[e.nextShard%command.Shards]
 		e.nextShard++
-		if freed := sh.evictValue(e.header.Now); freed > 0 {
+		switch freed, wasSampled := sh.evictValue(e.header.Now, unusedAfter); {
+		case freed > 0:
 			e.recordEviction(t, command.EvictableValues, freed)
 			return true
+		case wasSampled:
+			sampled++
 		}
 	}
 	return false
 }
 
-// evictValue removes one value, and returns the bytes freed.
-func (sh *shard) evictValue(now int64) (freed int64) {
+// evictValue removes the oldest value of a sample, unless it has been used after the given time. It
+// returns the bytes freed, and whether the shard had values to sample.
+func (sh *shard) evictValue(now, unusedAfter int64) (freed int64, wasSampled bool) {
 	sh.mu.Lock()
 	defer sh.mu.Unlock()
 	if sh.classBytes[command.EvictableValues] == 0 || !sh.store.mayEvict(sh.number) {
-		return 0
+		return 0, false
 	}
 	victim := sh.sampleLRU()
+	if victim.lastUse() > unusedAfter {
+		return 0, true
+	}
 	freed = victim.cost
 	sh.deleteValue(victim, now)
-	return freed
+	return freed, true
 }
-
-// LRU is approximated by sampling, as in Redis.
-const (
-	lruSamplesPerBucket = 5
-	lruSampleBuckets    = 8
-)
 
 // sampleLRU returns the least recently used of a sample of the evictable values. The shard must
 // have one.
@@ -137,9 +147,13 @@ func (sh *shard) sampleLRU() (oldest *value) {
 	return oldest
 }
 
-// isOlderThan orders values by their last access, and within one second by their last write.
+// lastUse returns the time of the last read or write in Unix milliseconds. Reads count in whole
+// seconds, and are unknown after a restart or a failover.
+func (v *value) lastUse() int64 { return max(int64(v.lastAccess)*1000, int64(v.revision>>logicalBits)) }
+
+// isOlderThan orders values by their last use, and then by their last write.
 func (v *value) isOlderThan(other *value) bool {
-	return cmp.Or(cmp.Compare(v.lastAccess, other.lastAccess), cmp.Compare(v.revision, other.revision)) < 0
+	return cmp.Or(cmp.Compare(v.lastUse(), other.lastUse()), cmp.Compare(v.revision, other.revision)) < 0
 }
 
 // randomIndex returns a pseudorandom number in [0, n). A per-shard xorshift generator (Marsaglia,

@@ -178,6 +178,7 @@ func (s *Store) stats(c *command.GetStats) command.Result {
 	st.EvictedLabeled = u.evicted[command.LabeledSessions].Load()
 	st.EvictedSessions = st.EvictedLabeled +
 		u.evicted[command.ProbationarySessions].Load() + u.evicted[command.ProtectedSessions].Load()
+	st.IsEvictingProtected = u.isEvictingProtected(c.Now)
 	if c.ShardFilter == nil { // near caches belong to no shard
 		st.NearCacheBytes = u.reserved.Load()
 		st.Bytes = st.NearCacheBytes

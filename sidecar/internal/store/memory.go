@@ -58,6 +58,9 @@ type usage struct {
 	reserved      atomic.Int64                           // the part of bytes that is not in the store; see Reserve
 	fragmentation atomic.Int64                           // see SetFragmentation
 	limit         int64
+
+	backgroundFragmentation atomic.Int64 // replaces fragmentation on a replica, and only counts in Excess
+	protectedEvictedAt      atomic.Int64 // when a protected session was last evicted, in Unix milliseconds
 }
 
 func (u *usage) entryBytes() int64 { return u.bytes.Load() - u.reserved.Load() }
@@ -67,11 +70,18 @@ func (u *usage) valueBytes() int64 {
 }
 
 // SetFragmentation counts unusable heap memory against the total limit, so that the store evicts
-// values to make up for it.
-func (s *Store) SetFragmentation(bytes int64) { s.total.fragmentation.Store(bytes) }
+// entries to make up for it.
+func (s *Store) SetFragmentation(bytes int64) {
+	if s.recordPerShard {
+		// A write would take all of it from this server's own groups, whatever the others hold.
+		s.total.backgroundFragmentation.Store(bytes)
+	} else {
+		s.total.fragmentation.Store(bytes)
+	}
+}
 
 // Reserve counts memory outside the store against the tenant's and the total limit, evicting entries
-// to make room. It reports false if sessions would be left with less than their share. now is in
+// to make room. It reports false if too little would be left for sessions and values. now is in
 // Unix milliseconds.
 func (s *Store) Reserve(tenant string, bytes, now int64) bool {
 	e := s.newEvictor(&command.Header{Keyspace: command.Keyspace{Tenant: tenant}, Now: now})

@@ -3,6 +3,7 @@ package store
 import (
 	"fmt"
 	"runtime"
+	"slices"
 	"testing"
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
@@ -95,7 +96,7 @@ func TestShrink_PausedListingSkipsRemovedSessions(t *testing.T) {
 	}
 }
 
-func TestSetFragmentation_TakesRoomOnlyFromValues(t *testing.T) {
+func TestSetFragmentation_SparesTheSharesOfSessions(t *testing.T) {
 	const limit = 64 << 10
 	fx := newFixture(t)
 	const capacity = limit - limit/lockReserveDivisor
@@ -112,5 +113,18 @@ func TestSetFragmentation_TakesRoomOnlyFromValues(t *testing.T) {
 	fx.store.SetFragmentation(2 * limit)
 	if r := fx.commit("user", &command.SessionCommit{Value: make([]byte, capacity/2-1<<10), Protect: true}); !r.Applied {
 		t.Errorf("a session that fits its share was rejected: %+v", r.Result)
+	}
+}
+
+func TestSetFragmentation_IsLeftToBackgroundEvictionOnAReplica(t *testing.T) {
+	fx := newFloodFixture(t, Limits{Total: floodLimit})
+	fx.store.OnShardChange(func(int, []byte) {}, func(int) bool { return true })
+	fx.fillCache(floodLimit * 3 / 4)
+	fx.store.SetFragmentation(floodLimit / 2)
+	if fx.cache("page", 800); fx.memoryStats().Evicted != 0 {
+		t.Error("a write evicted to make up for fragmentation")
+	}
+	if excess := slices.Collect(fx.store.Excess(command.Shards)); len(excess) != 1 {
+		t.Errorf("excess = %+v, want the fragmentation", excess)
 	}
 }

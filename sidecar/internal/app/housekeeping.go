@@ -13,6 +13,14 @@ type housekeeper struct {
 	backend  *backend
 	frontend *frontend
 	reporter *reporter
+
+	evictionLogs map[string]evictionLog // by tenant
+}
+
+// evictionLog is what has been logged about a tenant's evicted sessions.
+type evictionLog struct {
+	protected, labeled int64
+	loggedAt           time.Time
 }
 
 // start starts periodic maintenance. It stops just before the sockets close, so that
@@ -32,12 +40,14 @@ func (h *housekeeper) start() error {
 const (
 	housekeepingInterval = 500 * time.Millisecond
 	sweepLimit           = 1_000 // expired entries removed per shard and interval
+	evictionLogInterval  = time.Minute
 )
 
 // run performs periodic maintenance until ctx is canceled.
 func (h *housekeeper) run(ctx context.Context) {
 	tick := time.NewTicker(housekeepingInterval)
 	defer tick.Stop()
+	h.evictionLogs = make(map[string]evictionLog)
 	pingWatchdog := newWatchdog(h.log)
 	for {
 		select {
@@ -57,6 +67,7 @@ func (h *housekeeper) run(ctx context.Context) {
 				h.backend.journal.Tick()
 			}
 			h.sweepExpired(ctx)
+			h.logEvictedSessions(time.Now())
 			h.reporter.recordSample(ctx, time.Now())
 			pingWatchdog() // last, so that a hang above trips the watchdog
 		}
@@ -69,5 +80,25 @@ func (h *housekeeper) sweepExpired(ctx context.Context) {
 	}
 	if _, err := command.SweepAll(ctx, h.backend.executor, sweepLimit); err != nil {
 		h.log.Warn("failed to remove expired entries; will retry", "error", err)
+	}
+}
+
+// logEvictedSessions reports the evictions that may have logged a user out, since the previous report.
+func (h *housekeeper) logEvictedSessions(now time.Time) {
+	for _, t := range h.backend.tenants.All() {
+		previous := h.evictionLogs[t.Name]
+		current := evictionLog{
+			protected: h.backend.store.CountEvictions(t.Name, command.ProtectedSessions),
+			labeled:   h.backend.store.CountEvictions(t.Name, command.LabeledSessions),
+			loggedAt:  now,
+		}
+		hasEvicted := current.protected > previous.protected || current.labeled > previous.labeled
+		if !hasEvicted || now.Sub(previous.loggedAt) < evictionLogInterval {
+			continue
+		}
+		h.evictionLogs[t.Name] = current
+		h.log.Warn("evicting sessions of returning visitors; raise the memory limit if they are labeled, "+
+			"and set coatcheck.label_key to tell users from bots",
+			"tenant", t.Name, "unlabeled", current.protected-previous.protected, "labeled", current.labeled-previous.labeled)
 	}
 }

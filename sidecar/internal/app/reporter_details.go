@@ -124,6 +124,8 @@ func (r *reporter) fetchMemoryDetails(ctx context.Context, tenant string, stats 
 	details := &status.MemoryDetails{
 		NearCacheBytes: stats.NearCacheBytes,
 		IsTenantLimit:  stats.PerTenant,
+
+		IsEvictingProtected: stats.IsEvictingProtected,
 	}
 	if tenant == "" {
 		return details, nil
@@ -171,6 +173,11 @@ func listMemoryProblems(setting string, contents *status.Contents) (problems []s
 	if contents.EvictedLabeled > 0 {
 		problems = append(problems, fmt.Sprintf("Sessions of logged-in users were evicted (%d since startup). Raise %s.",
 			contents.EvictedLabeled, setting))
+	}
+	if contents.IsEvictingProtected() {
+		problems = append(problems, fmt.Sprintf(
+			"Sessions of returning visitors are being evicted. %s Raise %s if users are logged out, or labeled sessions are evicted.",
+			status.ProtectedEvictionAdvice, setting))
 	}
 	if contents.IsNearUnevictableLimit() {
 		problems = append(problems, fmt.Sprintf(

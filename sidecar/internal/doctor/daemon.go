@@ -138,11 +138,14 @@ func (d *daemon) checkVersion(c check, version string) {
 	c.pass("the daemon and this command are version %s", version)
 }
 
-// labeledWarningPercent is the part of a memory limit that labeled sessions are guaranteed: three
-// quarters of the sessions' half, less the lock reserve and the near cache.
-const labeledWarningPercent = 33
+// labeledSharePercent returns the part of a memory limit that labeled sessions are guaranteed: three
+// quarters of what the values leave of the capacity.
+func labeledSharePercent(unevictablePercent int64) int64 {
+	const capacityPercent = 88 // the limit without the lock reserve and the largest near cache
+	return (capacityPercent - max(capacityPercent/8, unevictablePercent)) * 3 / 4
+}
 
-// checkMemory ignores the cache and anonymous sessions, which are expected to fill the limit.
+// checkMemory ignores the cache and the sessions of first visits, which are expected to fill the limit.
 func (d *daemon) checkMemory(c check) {
 	if d.detailed.Contents == nil {
 		c.skip(fixDaemonFirst, "the usage is unknown: %s", d.detailed.Error)
@@ -166,17 +169,21 @@ func (d *daemon) checkMemoryLimit(c check, setting string, m *status.Contents) {
 		return
 	}
 	labeledPercent := m.LabeledBytes * 100 / m.MemoryLimit
+	unevictablePercent := m.UnevictableBytes * 100 / m.MemoryLimit
 	usage := fmt.Sprintf("labeled sessions take %d%% of %s (%s), and values and locks that cannot be evicted %d%%",
-		labeledPercent, setting, formatBytes(m.MemoryLimit), m.UnevictableBytes*100/m.MemoryLimit)
+		labeledPercent, setting, formatBytes(m.MemoryLimit), unevictablePercent)
 	raise := fmt.Sprintf("Raise %s to %dMiB %s.", setting, max(1, 2*m.MemoryLimit>>20), where)
 	switch {
 	case m.EvictedLabeled > 0:
 		c.fail(raise+" Or shorten session.gc_maxlifetime.",
 			"sessions of logged-in users were evicted (%d since startup); %s", m.EvictedLabeled, usage)
+	case m.IsEvictingProtected():
+		c.warn(status.ProtectedEvictionAdvice+" If users are logged out, or labeled sessions are evicted: "+raise,
+			"sessions of returning visitors are being evicted; %s", usage)
 	case m.IsNearUnevictableLimit():
 		c.warn(raise+" If the values are a cache, set memory.eviction to allkeys-lru instead.",
 			"%s; their writes are rejected at about half of the limit", usage)
-	case labeledPercent >= labeledWarningPercent:
+	case labeledPercent >= labeledSharePercent(unevictablePercent):
 		c.warn(raise+" Or shorten session.gc_maxlifetime.", "%s; a full store would evict labeled sessions", usage)
 	default:
 		c.pass("%s", usage)

@@ -24,8 +24,11 @@ func TestCheckMemory_Thresholds(t *testing.T) {
 		contents status.Contents
 		want     Status
 	}{
-		{status.Contents{Memory: 100, LabeledBytes: 32, UnevictableBytes: 39, EvictedSessions: 1, MemoryLimit: 100}, OK},
-		{status.Contents{LabeledBytes: 33, MemoryLimit: 100}, Warning},
+		{status.Contents{Memory: 100, LabeledBytes: 35, UnevictableBytes: 39, EvictedSessions: 1, MemoryLimit: 100}, OK},
+		{status.Contents{LabeledBytes: 36, UnevictableBytes: 39, MemoryLimit: 100}, Warning},
+		{status.Contents{LabeledBytes: 56, MemoryLimit: 100}, OK},
+		{status.Contents{LabeledBytes: 57, MemoryLimit: 100}, Warning},
+		{status.Contents{MemoryLimit: 100, MemoryDetails: &status.MemoryDetails{IsEvictingProtected: true}}, Warning},
 		{status.Contents{UnevictableBytes: 40, MemoryLimit: 100}, Warning},
 		{status.Contents{EvictedLabeled: 1, MemoryLimit: 100}, Failed},
 		{status.Contents{}, Warning},

@@ -91,11 +91,25 @@ func (c *Contents) IsNearUnevictableLimit() bool {
 	return c.MemoryLimit != 0 && c.UnevictableBytes*100/c.MemoryLimit >= unevictableWarningPercent
 }
 
+// IsEvictingProtected reports MemoryDetails.IsEvictingProtected, or false without details.
+func (c *Contents) IsEvictingProtected() bool {
+	return c.MemoryDetails != nil && c.MemoryDetails.IsEvictingProtected
+}
+
+// ProtectedEvictionAdvice follows a warning about IsEvictingProtected, and precedes the advice to
+// raise the limit.
+const ProtectedEvictionAdvice = "Idle sessions and bots that return cookies also cause this. To tell users from them, " +
+	"set coatcheck.label_key to the session key that identifies a user."
+
 // MemoryDetails breaks down Contents.Memory.
 type MemoryDetails struct {
 	NearCacheBytes int64      `json:"near_cache_bytes"`
 	IsTenantLimit  bool       `json:"is_tenant_limit"`      // MemoryLimit is the tenant's own
 	Categories     []Category `json:"categories,omitempty"` // only for a Tenant
+
+	// IsEvictingProtected is set if an unlabeled session of a returning visitor was evicted within the
+	// last minute.
+	IsEvictingProtected bool `json:"is_evicting_protected"`
 }
 
 // Category is the memory usage of one kind of entries, such as a bucket.

@@ -4,6 +4,7 @@ import (
 	"crypto/rand"
 	"fmt"
 	"slices"
+	"strings"
 	"syscall"
 	"testing"
 
@@ -36,13 +37,48 @@ func TestDoctor_WarnsBeforeLabeledSessionsAreEvicted(t *testing.T) {
 	r.expect("daemon", "memory", "ok", " 0% of tenants.default.memory_limit")
 	r.expect("daemon", "disk", "warning", "no data directory")
 
-	storeSessions("user", 22, "alice")
+	storeSessions("user", 38, "alice")
 	r = checkDaemon(t, d)
 	r.expect("daemon", "memory", "ok", "of memory.limit")
 	r.expect("daemon", "memory", "warning", "Raise tenants.default.memory_limit to 2MiB")
 
-	storeSessions("late", 9, "bob")
+	storeSessions("late", 30, "bob")
 	checkDaemon(t, d).expect("daemon", "memory", "failed", "sessions of logged-in users were evicted")
+}
+
+func TestDoctor_WarnsWhileReturningVisitorsAreEvicted(t *testing.T) {
+	t.Parallel()
+	d := harness.StartDaemon(t, "memory.limit = '1MiB'\n")
+	c := d.Dial("s")
+	visit := func(id string) {
+		opened := c.MustCall("session.open", "id", id, "token", "t")
+		c.MustCall("session.commit", "id", id, "token", "t", "fencing_token", harness.Field(t, opened, "fencing_token"),
+			"data", make([]byte, 8<<10), "ttl_ms", 3_600_000, "release", true)
+	}
+	const warning = "of returning visitors"
+	for i := range 200 {
+		visit(fmt.Sprint("bot", i))
+	}
+	checkDaemon(t, d).expect("daemon", "memory", "ok", "")
+	if strings.Contains(d.AdminGet("/"), warning) || strings.Contains(d.Log(), warning) {
+		t.Error("evicting the sessions of first visits caused a warning")
+	}
+
+	for i := range 400 {
+		visit(fmt.Sprint("user", i/2))
+	}
+	checkDaemon(t, d).expect("daemon", "memory", "warning", "coatcheck.label_key")
+	if page := d.AdminGet("/"); !strings.Contains(page, warning) {
+		t.Errorf("the status page has no warning:\n%s", page)
+	}
+	d.AwaitLog(warning)
+	for i := range 400 {
+		visit(fmt.Sprint("later", i/2))
+	}
+	checkDaemon(t, d).expect("daemon", "memory", "warning", warning)
+	if count := strings.Count(d.Log(), warning); count != 1 {
+		t.Errorf("the warning was logged %d times within a minute", count)
+	}
 }
 
 func TestDoctor_FindsSmallDisk(t *testing.T) {

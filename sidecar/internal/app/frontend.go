@@ -5,7 +5,6 @@ import (
 	"sync"
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/config"
-	"github.com/coatcheck/coatcheck/sidecar/internal/server"
 	"github.com/coatcheck/coatcheck/sidecar/internal/server/native"
 	"github.com/coatcheck/coatcheck/sidecar/internal/status"
 	"github.com/coatcheck/coatcheck/sidecar/internal/tenant"
@@ -40,14 +39,14 @@ func (f *frontend) openSockets() error {
 	})
 	connQuota := tenant.NewQuota(int64(f.cfg.Limits.Connections))
 	metrics := native.NewMetrics(f.registry)
-	open := func(name, path string, perms server.SocketPermissions) error {
+	open := func(name, path string) error {
 		livenessFile, err := f.backend.liveness.open(name)
 		if err != nil {
 			return err
 		}
 		s, err := native.Listen(native.Config{
 			Path:           path,
-			Permissions:    perms,
+			Permissions:    socketPermissions(f.cfg, name),
 			Listener:       f.inherited.claim(path),
 			Tenant:         f.backend.tenants.MustGet(name),
 			Connections:    connQuota,
@@ -73,14 +72,14 @@ func (f *frontend) openSockets() error {
 		f.sockets = append(f.sockets, s)
 		return nil
 	}
-	if err := open(config.DefaultTenant, f.cfg.Socket, f.socketPermissions()); err != nil {
+	if err := open(config.DefaultTenant, f.cfg.Socket); err != nil {
 		return err
 	}
 	for _, t := range f.cfg.Tenants {
 		if t.Socket == "" {
 			continue
 		}
-		if err := open(t.Name, t.Socket, server.SocketPermissions{Mode: t.Mode, Owner: t.Owner, Group: t.Group}); err != nil {
+		if err := open(t.Name, t.Socket); err != nil {
 			return fmt.Errorf("tenant %s: %w", t.Name, err)
 		}
 	}

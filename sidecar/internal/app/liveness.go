@@ -29,23 +29,29 @@ func (l *livenessFiles) isHolderAlive(tenant string, h *command.Holder) (alive, 
 // locksSurviveRestart is false only for a standalone daemon without a data directory.
 func locksSurviveRestart(cfg config.Config) bool { return cfg.Data != "" || cfg.Cluster.IsAgent() }
 
+// livenessPath returns the path of a tenant's file. Without a data directory it is next to the main
+// socket, whose directory is shared with the clients and so outlives the daemon's container.
+func livenessPath(cfg config.Config, tenant string) string {
+	if cfg.Data == "" {
+		return cfg.Socket + ".liveness-" + tenant
+	}
+	return filepath.Join(cfg.Data, "liveness-"+tenant)
+}
+
 // open opens the file that tracks a tenant's lock holders across restarts, or returns
-// nil if there is no need for one. Without a data directory it is next to the main socket, whose
-// directory is shared with the clients and so outlives the daemon's container.
+// nil if there is no need for one.
 func (l *livenessFiles) open(tenant string) (*liveness.File, error) {
 	if !locksSurviveRestart(l.cfg) {
 		return nil, nil
 	}
-	path := l.cfg.Socket + ".liveness-" + tenant
 	location := "an agent needs a data directory or a writable socket directory"
 	if l.cfg.Data != "" {
 		if err := journal.MakeDir(l.cfg.Data); err != nil { // an agent has no journal that creates it
 			return nil, fmt.Errorf("data directory %s: %w", l.cfg.Data, err)
 		}
-		path = filepath.Join(l.cfg.Data, "liveness-"+tenant)
 		location = "data directory"
 	}
-	f, err := liveness.Open(path)
+	f, err := liveness.Open(livenessPath(l.cfg, tenant))
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", location, err)
 	}

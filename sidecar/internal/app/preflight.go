@@ -1,13 +1,16 @@
 package app
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"log/slog"
 	"net"
 	"os"
 	"path/filepath"
+	"slices"
 	"syscall"
 
 	"golang.org/x/sys/unix"
@@ -16,6 +19,7 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/internal/config"
 	"github.com/coatcheck/coatcheck/sidecar/internal/fsutil"
 	"github.com/coatcheck/coatcheck/sidecar/internal/journal"
+	"github.com/coatcheck/coatcheck/sidecar/internal/locks/liveness"
 	"github.com/coatcheck/coatcheck/sidecar/internal/server"
 	"github.com/coatcheck/coatcheck/sidecar/internal/server/admin"
 )
@@ -36,6 +40,77 @@ func Preflight(cfg config.Config, log *slog.Logger) error {
 		errs = append(errs, checkCluster(transportConfig(cfg, log)))
 	}
 	return errors.Join(errs...)
+}
+
+// PreflightReload is like Preflight for a daemon that will replace the one with the given PID. It
+// accepts only what that daemon has in use, and creates each Unix socket as a trial. The caller must
+// therefore have the daemon's user and capabilities.
+func PreflightReload(cfg config.Config, pid int, log *slog.Logger) error {
+	if err := Preflight(cfg, log); err != nil {
+		return err
+	}
+	running, err := inspectPredecessor(pid)
+	if err != nil {
+		return fmt.Errorf("inspect the running daemon (a restart skips this check): %w", err)
+	}
+	errs := []error{checkListeners(cfg, running), checkLivenessFiles(cfg)}
+	if hasJournal(cfg) && !running.hasOpen(journal.LockPath(cfg.Data)) {
+		errs = append(errs, journal.CheckUnlocked(cfg.Data))
+	}
+	return errors.Join(errs...)
+}
+
+func checkListeners(cfg config.Config, running *predecessor) error {
+	var errs []error
+	unclaimed := slices.Clone(running.inherited)
+	for _, e := range listEndpoints(cfg) {
+		address := e.address.Address
+		var err error
+		switch {
+		case e.isInheritable() && slices.Contains(unclaimed, address):
+			unclaimed = slices.DeleteFunc(unclaimed, func(other string) bool { return other == address })
+		case e.address.Network == "unix":
+			err = server.ProbeUnix(address, e.perms, running.pid)
+		case e.setting == gossipSetting:
+			err = cmp.Or(running.checkPort("tcp", address), running.checkPort("udp", address))
+		default:
+			err = running.checkPort("tcp", address)
+		}
+		if err != nil {
+			errs = append(errs, fmt.Errorf("%s: %w", e.setting, err))
+		}
+	}
+	for _, address := range unclaimed {
+		errs = append(errs, unusedListenerError(address))
+	}
+	return errors.Join(errs...)
+}
+
+func checkLivenessFiles(cfg config.Config) error {
+	if !locksSurviveRestart(cfg) {
+		return nil
+	}
+	errs := []error{checkLivenessFile(livenessPath(cfg, config.DefaultTenant))}
+	for _, t := range cfg.Tenants {
+		if t.Socket != "" {
+			errs = append(errs, checkLivenessFile(livenessPath(cfg, t.Name)))
+		}
+	}
+	return errors.Join(errs...)
+}
+
+func checkLivenessFile(path string) error {
+	if _, err := os.Lstat(path); errors.Is(err, fs.ErrNotExist) {
+		if err := checkWritable(closestExisting(path)); err != nil {
+			return fmt.Errorf("create liveness file %s: %w", path, err)
+		}
+		return nil
+	}
+	f, err := liveness.Open(path)
+	if err != nil {
+		return err
+	}
+	return f.Close()
 }
 
 func checkCredentials(cfg config.Config) error {
@@ -105,32 +180,18 @@ func checkCluster(cfg transport.Config) error {
 
 func checkAddresses(cfg config.Config) error {
 	var errs []error
-	settingByAddress := make(map[config.Addr]string)
-	check := func(setting string, address config.Addr) {
-		if address.Address == "" {
-			return
-		}
-		err := checkAddress(address)
-		for taken, other := range settingByAddress {
-			if addressesConflict(address, taken) {
-				err = fmt.Errorf("%s is also used by %s; choose another address", address, other)
+	endpoints := listEndpoints(cfg)
+	for i, e := range endpoints {
+		err := checkAddress(e.address)
+		for _, other := range endpoints[:i] {
+			if addressesConflict(e.address, other.address) {
+				err = fmt.Errorf("%s is also used by %s; choose another address", e.address, other.setting)
 			}
 		}
-		settingByAddress[address] = setting
 		if err != nil {
-			errs = append(errs, fmt.Errorf("%s: %w", setting, err))
+			errs = append(errs, fmt.Errorf("%s: %w", e.setting, err))
 		}
 	}
-	check("socket", config.Addr{Network: "unix", Address: cfg.Socket})
-	for _, t := range cfg.Tenants {
-		check("tenants."+t.Name+".socket", config.Addr{Network: "unix", Address: t.Socket})
-	}
-	check("admin", cfg.Admin)
-	for _, e := range cfg.RedisEndpoints() {
-		check(e.Setting, e.Address)
-	}
-	check("cluster.bind", cfg.Cluster.Bind)
-	check("cluster.peer_bind", cfg.Cluster.PeerBind)
 	return errors.Join(errs...)
 }
 
@@ -144,22 +205,38 @@ func addressesConflict(a, b config.Addr) bool {
 	if firstErr != nil || secondErr != nil {
 		return false // checkAddress reports the error
 	}
-	isWildcard := func(ip net.IP) bool { return ip == nil || ip.IsUnspecified() }
-	sharesHost := isWildcard(first.IP) || isWildcard(second.IP) || first.IP.Equal(second.IP)
-	return sharesHost && first.Port == second.Port && first.Port != 0
+	return portsConflict(first, second)
 }
+
+func portsConflict(a, b *net.TCPAddr) bool {
+	sharesHost := isWildcard(a.IP) || isWildcard(b.IP) || a.IP.Equal(b.IP)
+	return sharesHost && a.Port == b.Port && a.Port != 0
+}
+
+func isWildcard(ip net.IP) bool { return ip == nil || ip.IsUnspecified() }
 
 func checkAddress(address config.Addr) error {
 	if address.Network == "unix" {
 		_, err := server.CheckSocketPath(address.Address)
 		return err
 	}
-	l, err := net.Listen(address.Network, address.Address)
+	err := probePort(address.Network, address.Address)
 	if errors.Is(err, syscall.EADDRINUSE) { // the kernel reports other errors first
 		return nil
+	}
+	return err
+}
+
+// probePort binds and releases a TCP or UDP address.
+func probePort(network, address string) (err error) {
+	var socket io.Closer
+	if network == "udp" {
+		socket, err = net.ListenPacket(network, address)
+	} else {
+		socket, err = net.Listen(network, address)
 	}
 	if err != nil {
 		return err
 	}
-	return l.Close()
+	return socket.Close()
 }

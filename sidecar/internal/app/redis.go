@@ -5,7 +5,6 @@ import (
 	"sync"
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/config"
-	"github.com/coatcheck/coatcheck/sidecar/internal/server"
 	"github.com/coatcheck/coatcheck/sidecar/internal/server/redis"
 )
 
@@ -31,11 +30,7 @@ func (f *frontend) startRedis() error {
 		if err != nil {
 			return err
 		}
-		perms := f.socketPermissions()
-		if t := f.cfg.Tenant(e.Tenant); t.Name != config.DefaultTenant {
-			perms = server.SocketPermissions{Mode: t.Mode, Owner: t.Owner, Group: t.Group}
-		}
-		listener, err := f.listen(e.Setting, e.Address, perms)
+		listener, err := f.listen(e.Setting, e.Address, socketPermissions(f.cfg, e.Tenant))
 		if err != nil {
 			return err
 		}

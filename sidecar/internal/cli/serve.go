@@ -95,7 +95,8 @@ func newLogger(w io.Writer, cfg config.Config) *slog.Logger {
 }
 
 func newCheckConfig() *cobra.Command {
-	return &cobra.Command{
+	var daemonPID int
+	cmd := &cobra.Command{
 		Use:   "check-config FILE",
 		Short: "Validate the settings, keys and directories",
 		Long: `Validate a configuration file and the COATCHECK_* environment variables, and verify
@@ -104,7 +105,8 @@ Exits with 1 if there is an error.
 
 Run it as the daemon's user. It is safe while the daemon is running, and therefore
 accepts a port or socket that is in use. "systemctl reload coatcheck" runs it
-before it restarts the daemon.`,
+with --daemon-pid before it restarts the daemon, which also rejects what other
+processes have in use and sockets that cannot be created.`,
 		Example: "  sudo -u coatcheck coatcheck check-config /etc/coatcheck/coatcheck.toml",
 		Args:    cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -112,11 +114,18 @@ before it restarts the daemon.`,
 			if err != nil {
 				return err
 			}
-			if err := app.Preflight(cfg, log); err != nil {
+			if daemonPID == 0 {
+				err = app.Preflight(cfg, log)
+			} else {
+				err = app.PreflightReload(cfg, daemonPID, log)
+			}
+			if err != nil {
 				return wrapFailure(fmt.Errorf("%s: the daemon would fail to start:\n%w", args[0], err))
 			}
 			_, err = fmt.Fprintln(cmd.OutOrStdout(), args[0]+": ok")
 			return err
 		},
 	}
+	cmd.Flags().IntVar(&daemonPID, "daemon-pid", 0, "`PID` of the running daemon that is about to be replaced (Linux only)")
+	return cmd
 }

@@ -47,6 +47,27 @@ func Preflight(dir string, keys *Keys, clustered bool) error {
 	}
 }
 
+// LockPath returns the file that a daemon keeps open and locked while it uses dir.
+func LockPath(dir string) string { return filepath.Join(dir, lockName) }
+
+// CheckUnlocked returns an error if a daemon uses dir, which need not exist.
+func CheckUnlocked(dir string) error {
+	d, err := openDirectory(dir)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	defer d.Close()
+	release, err := lockDirShared(d)
+	if err != nil {
+		return err
+	}
+	release()
+	return nil
+}
+
 // verifyUsable reads the live files, and opens for writing those that a start modifies.
 func (c fileSet) verifyUsable(log ClusterLog) error {
 	r, err := c.replay(func([]byte) error { return nil }, log)

@@ -60,8 +60,41 @@ func ListenUnix(path string, perms SocketPermissions) (net.Listener, error) {
 	if err := checkUnused(path); err != nil {
 		return nil, err
 	}
-	l, err := createSocket(path, perms)
+	l, err := createSocket(path, path+platform.TemporarySocketSuffix, perms)
 	return l, describeSocketError(path, err)
+}
+
+// ProbeUnix returns the error that ListenUnix would return once the process with the given PID has
+// stopped listening. It does not disturb that process, but removes a stale socket file.
+func ProbeUnix(path string, perms SocketPermissions, pid int) error {
+	tempPath := path + platform.TemporarySocketSuffix
+	trialPath := path
+	if isServedBy(path, pid) {
+		trialPath = tempPath // the trial socket must not replace the live one
+	} else if err := checkUnused(path); err != nil {
+		return err
+	}
+	l, err := createSocket(trialPath, tempPath, perms)
+	if err != nil {
+		return describeSocketError(path, err)
+	}
+	return errors.Join(os.Remove(trialPath), l.Close())
+}
+
+func isServedBy(path string, pid int) bool {
+	c, err := net.DialUnix("unix", nil, &net.UnixAddr{Name: path})
+	if err != nil {
+		return false
+	}
+	defer c.Close()
+	raw, err := c.SyscallConn()
+	if err != nil {
+		return false
+	}
+	var peer platform.Peer
+	var peerErr error
+	err = raw.Control(func(fd uintptr) { peer, peerErr = platform.ReadPeer(fd) })
+	return err == nil && peerErr == nil && peer.PID == pid
 }
 
 func describeSocketError(path string, err error) error {
@@ -78,10 +111,9 @@ func describeSocketError(path string, err error) error {
 	return nil
 }
 
-// createSocket binds a temporary path under a restrictive umask, so that no client can connect
+// createSocket binds tempPath under a restrictive umask, so that no client can connect
 // before the permissions are set. It then renames the socket to path.
-func createSocket(path string, perms SocketPermissions) (net.Listener, error) {
-	tempPath := path + platform.TemporarySocketSuffix
+func createSocket(path, tempPath string, perms SocketPermissions) (net.Listener, error) {
 	if err := os.Remove(tempPath); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, err
 	}
@@ -113,8 +145,7 @@ func applyPermissions(tempPath string, perms SocketPermissions) error {
 			return err
 		}
 		if err := os.Lchown(tempPath, uid, -1); err != nil {
-			return fmt.Errorf("%w: only root can set the owner to %s, but the daemon runs as UID %d: %w",
-				errChown, perms.Owner, os.Geteuid(), errors.Unwrap(err))
+			return ownerError(perms.Owner, err)
 		}
 	}
 	if perms.Group != "" {
@@ -127,7 +158,16 @@ func applyPermissions(tempPath string, perms SocketPermissions) error {
 				errChown, perms.Group, os.Geteuid(), errors.Unwrap(err))
 		}
 	}
-	return platform.ChmodSocket(tempPath, perms.Mode)
+	err := platform.ChmodSocket(tempPath, perms.Mode)
+	if perms.Owner != "" && errors.Is(err, fs.ErrPermission) { // CAP_CHOWN gave the socket away
+		return ownerError(perms.Owner, err)
+	}
+	return err
+}
+
+func ownerError(owner string, cause error) error {
+	return fmt.Errorf("%w: only root can set the owner to %s, but the daemon runs as UID %d: %w",
+		errChown, owner, os.Geteuid(), errors.Unwrap(cause))
 }
 
 func lookupUID(name string) (int, error) {

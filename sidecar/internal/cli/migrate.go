@@ -50,11 +50,11 @@ func (s *migrationOptions) resolvePrefix(cmd *cobra.Command, addresses ...string
 		return s.prefix, nil
 	}
 	if cmd.Flags().Changed("save-path") {
-		return migrate.SessionPrefix(s.savePath, s.prefix)
+		return migrate.TrustedSessionPrefix(s.savePath, s.prefix)
 	}
 	var common string
 	for n, address := range addresses {
-		prefix, err := migrate.SessionPrefix(address, s.prefix)
+		prefix, err := migrate.TrustedSessionPrefix(address, s.prefix)
 		if err != nil {
 			return "", err
 		}

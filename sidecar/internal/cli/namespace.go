@@ -27,11 +27,11 @@ func (f *prefixFlags) params(cmd *cobra.Command) (wire.Pairs, error) {
 	if !cmd.Flags().Changed("prefix") && !cmd.Flags().Changed("save-path") {
 		return nil, nil
 	}
-	if err := migrate.CheckSavePath(f.savePath); err != nil {
+	prefix, err := migrate.TrustedSessionPrefix(f.savePath, f.prefix)
+	if err != nil {
 		return nil, wrapFailure(err)
 	}
-	prefix, err := migrate.SessionPrefix(f.savePath, f.prefix)
-	return wire.Fields("prefix", prefix), err
+	return wire.Fields("prefix", prefix), nil
 }
 
 // dialAsUser connects on behalf of r.user. It sends the UID of a local account, because a daemon in

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/coatcheck/coatcheck/sidecar/client"
+	"github.com/coatcheck/coatcheck/sidecar/internal/account"
 	"github.com/coatcheck/coatcheck/sidecar/internal/config"
 	"github.com/coatcheck/coatcheck/sidecar/internal/status"
 	"github.com/coatcheck/coatcheck/sidecar/internal/wire"
@@ -108,7 +109,7 @@ func isRefusal(err error) bool {
 // explainUnreachable records why the daemon did not respond, and returns the fix for the checks that
 // depend on it. That this user may not connect says nothing about the daemon's health.
 func (d *daemon) explainUnreachable(c check, socket string) (fix string) {
-	if errors.Is(syscall.Access(socket, uint32(writePermission)), os.ErrPermission) || isRefusal(d.statusErr) {
+	if errors.Is(syscall.Access(socket, uint32(account.Write)), os.ErrPermission) || isRefusal(d.statusErr) {
 		fix = "Run coatcheck doctor as root, and include root in allowed_uids if the socket has that setting."
 		c.skip(fix, "%v", d.statusErr)
 		return fix

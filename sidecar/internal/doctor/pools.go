@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
 	"maps"
 	"os"
 	"os/user"
@@ -13,6 +14,7 @@ import (
 	"strings"
 	"syscall"
 
+	"github.com/coatcheck/coatcheck/sidecar/internal/account"
 	"github.com/coatcheck/coatcheck/sidecar/internal/wire"
 )
 
@@ -22,13 +24,13 @@ const clientGroup = "coatcheck-clients"
 func checkPools(ctx context.Context, r *Report, options Options, sockets []string) {
 	var pools []*pool
 	for _, address := range slices.Sorted(maps.Keys(options.Pools)) {
-		owner, err := lookupAccount(options.Pools[address])
+		owner, err := account.Lookup(options.Pools[address])
 		if err != nil {
 			r.begin("probe", "pool "+address).skip("Pass the user from the pool's configuration.", "%v", err)
 			continue
 		}
 		p := &pool{address: address, user: owner, daemonSockets: sockets}
-		p.err = p.probe(ctx, options)
+		p.err = owner.Run(func() error { return p.probe(ctx, options) })
 		pools = append(pools, p)
 	}
 	namespaces := make(map[namespace][]*pool)
@@ -42,7 +44,7 @@ func checkPools(ctx context.Context, r *Report, options Options, sockets []strin
 	}
 }
 
-func (p *pool) describe() string { return fmt.Sprintf("pool %s (user %s)", p.address, p.user.name) }
+func (p *pool) describe() string { return fmt.Sprintf("pool %s (user %s)", p.address, p.user.Name) }
 
 func (p *pool) check(r *Report, options Options, namespaces map[namespace][]*pool) {
 	begin := func(name string) check { return r.begin(name, p.describe()) }
@@ -52,11 +54,16 @@ func (p *pool) check(r *Report, options Options, namespaces map[namespace][]*poo
 	const unchecked = "its handler, save_path, socket, version and namespace were not checked: %v"
 	switch {
 	case errors.Is(p.err, errProbeRejected):
-		begin("probe").skip(fmt.Sprintf("Pass --probe-dir %s=DIRECTORY, with a directory that only root or the pool's user controls, and that "+
+		begin("probe").skip(fmt.Sprintf("Pass --probe-dir %s=DIRECTORY, with a directory that the pool's user can write to and no other site controls, and that "+
 			"the pool sees despite open_basedir, chroot and PrivateTmp=. Otherwise, its error log has the reason.", p.address), unchecked, p.err)
 		return
+	case errors.Is(p.err, fs.ErrPermission):
+		begin("probe").skip(fmt.Sprintf("Run coatcheck doctor as root, and let the pool's user connect: set listen.owner = %s in the pool's configuration, "+
+			"admit the web server with listen.group and listen.mode = 0660, and reload php-fpm. Undo this afterwards if you rely on "+
+			"open_basedir or disable_functions, which a site that can connect to its pool can override.", p.user.Name), unchecked, p.err)
+		return
 	case p.err != nil:
-		begin("probe").skip("Run coatcheck doctor as root, and check the address, that the pool has an idle worker (pm.max_children) "+
+		begin("probe").skip("Check the address, that the pool has an idle worker (pm.max_children) "+
 			"and that listen.allowed_clients includes this host.", unchecked, p.err)
 		return
 	}
@@ -180,15 +187,15 @@ func (p *pool) suggestAccess(socket string) string {
 		return "Check that coatcheck.socket and session.save_path name a socket of the daemon that is meant for this site."
 	}
 	for directory := filepath.Dir(socket); directory != filepath.Dir(directory); directory = filepath.Dir(directory) {
-		if info, err := os.Stat(directory); err == nil && !p.user.isPermitted(info, searchPermission) {
+		if info, err := os.Stat(directory); err == nil && !p.user.IsPermitted(info, account.Search) {
 			return fmt.Sprintf("Run `chmod o+x %s`.", directory)
 		}
 	}
-	if p.user.isPermitted(info, writePermission) {
+	if p.user.IsPermitted(info, account.Write) {
 		return "The socket's mode permits access. Reload php-fpm if the user has just joined its group, or look for a denial by AppArmor, SELinux or an ACL."
 	}
 	join := fmt.Sprintf("`usermod -aG %s %s` and restart php-fpm. To keep the site's values and locks apart, give it a tenant with its own socket instead.",
-		clientGroup, p.user.name)
+		clientGroup, p.user.Name)
 	const groupWrite = 0o020
 	group, err := user.LookupGroupId(strconv.Itoa(int(info.Sys().(*syscall.Stat_t).Gid)))
 	if err == nil && group.Name == clientGroup && info.Mode()&groupWrite != 0 {

@@ -10,7 +10,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io/fs"
 	"os"
 	"path/filepath"
 	"strconv"
@@ -18,6 +17,7 @@ import (
 	"time"
 
 	"github.com/coatcheck/coatcheck/sidecar/client"
+	"github.com/coatcheck/coatcheck/sidecar/internal/account"
 	"github.com/coatcheck/coatcheck/sidecar/internal/fastcgi"
 	"github.com/coatcheck/coatcheck/sidecar/internal/fsutil"
 	"github.com/coatcheck/coatcheck/sidecar/internal/status"
@@ -41,7 +41,7 @@ var errProbeRejected = errors.New("the pool did not run the probe script")
 // can forge all of the latter.
 type pool struct {
 	address       string
-	user          account
+	user          account.Account
 	daemonSockets []string
 
 	err      error // why the fields below are not set
@@ -96,21 +96,9 @@ func statusFrames() string {
 	return base64.StdEncoding.EncodeToString(hello) + "," + base64.StdEncoding.EncodeToString(request)
 }
 
-// probe fills in the pool's fields, with only the privileges of the pool's user. That user often may
-// not connect to the pool's socket, which belongs to the web server. Root then sends the request, but
-// only for a script that no other user can change.
+// probe fills in the pool's fields. Root must call it with only the privileges of the pool's user, who
+// may be able to point the address at any socket, and who chooses part of the second request.
 func (p *pool) probe(ctx context.Context, options Options) error {
-	run := func() error { return p.runProbe(ctx, options) }
-	if os.Geteuid() != 0 {
-		return run()
-	}
-	if err := p.user.run(run); !errors.Is(err, fs.ErrPermission) {
-		return err
-	}
-	return run()
-}
-
-func (p *pool) runProbe(ctx context.Context, options Options) error {
 	// Whoever could replace the script could run code in the pool.
 	parent, err := fsutil.ResolveTrusted(cmp.Or(options.ProbeDirs[p.address], "/tmp"))
 	if err != nil {

@@ -2,6 +2,7 @@ package migrate
 
 import (
 	"cmp"
+	"context"
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
@@ -9,12 +10,12 @@ import (
 	"net"
 	"net/url"
 	"os"
-	"os/user"
 	"strconv"
 	"strings"
 
 	"github.com/redis/go-redis/v9"
 
+	"github.com/coatcheck/coatcheck/sidecar/internal/account"
 	"github.com/coatcheck/coatcheck/sidecar/internal/fsutil"
 )
 
@@ -42,6 +43,11 @@ func Open(address string, php PHP) (Store, error) {
 		if err != nil {
 			return nil, err
 		}
+		if options.Network == "unix" {
+			if options.Dialer, err = newDialerAs(php.User); err != nil {
+				return nil, err
+			}
+		}
 		return &redisStore{client: redis.NewClient(options), php: php, prefix: prefix}, nil
 	case "memcached":
 		prefix, err := selectKeyPrefix(u, defaults.memcached)
@@ -51,6 +57,23 @@ func Open(address string, php PHP) (Store, error) {
 		return &memcachedStore{address: withDefaultPort(u.Host, "11211"), php: php, prefix: prefix}, nil
 	}
 	return nil, fmt.Errorf("%s://: %w", u.Scheme, errUnsupportedAddress)
+}
+
+// newDialerAs returns a dialer with the privileges of a site's user, who may be able to replace its
+// Unix socket with a link to that of another site.
+func newDialerAs(user string) (func(ctx context.Context, network, address string) (net.Conn, error), error) {
+	owner, err := account.Lookup(user)
+	if err != nil {
+		return nil, err
+	}
+	return func(ctx context.Context, network, address string) (conn net.Conn, err error) {
+		err = owner.Run(func() error {
+			var dialer net.Dialer
+			conn, err = dialer.DialContext(ctx, network, address)
+			return err
+		})
+		return conn, err
+	}, nil
 }
 
 // selectKeyPrefix returns the address's prefix option. It is required if there is no fallback.
@@ -118,7 +141,7 @@ func parseTLSOptions(host string, q url.Values) (*tls.Config, error) {
 		c.InsecureSkipVerify = true //nolint:gosec // explicitly requested with verify_peer
 	}
 	if file := q.Get("stream[cafile]"); file != "" {
-		pem, err := os.ReadFile(file)
+		pem, err := readPEM(file)
 		if err != nil {
 			return nil, err
 		}
@@ -128,13 +151,34 @@ func parseTLSOptions(host string, q url.Values) (*tls.Config, error) {
 		}
 	}
 	if file := q.Get("stream[local_cert]"); file != "" {
-		pair, err := tls.LoadX509KeyPair(file, cmp.Or(q.Get("stream[local_pk]"), file))
+		certificate, err := readPEM(file)
+		if err != nil {
+			return nil, err
+		}
+		key, err := readPEM(cmp.Or(q.Get("stream[local_pk]"), file))
+		if err != nil {
+			return nil, err
+		}
+		pair, err := tls.X509KeyPair(certificate, key)
 		if err != nil {
 			return nil, err
 		}
 		c.Certificates = []tls.Certificate{pair}
 	}
 	return c, nil
+}
+
+// maxPEMBytes is many times the size of a system's CA bundle.
+const maxPEMBytes = 8 << 20
+
+// readPEM reads certificates or a key from a path that a site may control.
+func readPEM(path string) ([]byte, error) {
+	file, err := fsutil.Open(path)
+	if err != nil {
+		return nil, err
+	}
+	defer file.Close()
+	return fsutil.ReadLimited(file, maxPEMBytes)
 }
 
 // openFiles parses the files handler's save path: "[DEPTH;[MODE;]]DIRECTORY".
@@ -159,20 +203,12 @@ func openFiles(path string, php PHP) (Store, error) {
 		return nil, fmt.Errorf("%s is not a directory; %w", dir, errUnsupportedAddress)
 	}
 	depth, _ := strconv.Atoi(path[:max(0, strings.IndexByte(path, ';'))])
-	f := &fileStore{
-		dir: opened.Name(), depth: depth, php: php, gid: -1,
-		staged: make(map[string]string), modified: make(map[string]struct{}),
-	}
-	if f.uid, err = strconv.Atoi(php.User); err == nil {
-		return f, nil
-	}
-	owner, err := user.Lookup(php.User)
+	owner, err := account.Lookup(php.User)
 	if err != nil {
 		return nil, err
 	}
-	if f.uid, err = strconv.Atoi(owner.Uid); err != nil {
-		return nil, err
-	}
-	f.gid, err = strconv.Atoi(owner.Gid)
-	return f, err
+	return &fileStore{
+		dir: opened.Name(), depth: depth, php: php, owner: owner,
+		staged: make(map[string]string), modified: make(map[string]struct{}),
+	}, nil
 }

@@ -2,6 +2,7 @@ package migrate
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"time"
 
@@ -54,7 +55,12 @@ func (e *Export) Apply(ctx context.Context, s store.ExportedSession) error {
 		// The version that was imported is not newer, even if it has the longer lifetime.
 		e.Outcomes[Newer]++
 	default:
-		if err := e.to.Put(ctx, Session{s.ID, s.Data, expires}); err != nil {
+		err := e.to.Put(ctx, Session{s.ID, s.Data, expires})
+		if errors.Is(err, errOtherOwner) {
+			e.Outcomes[OtherOwner]++
+			return nil
+		}
+		if err != nil {
 			return err
 		}
 		e.Outcomes[Copied]++

@@ -16,6 +16,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/coatcheck/coatcheck/sidecar/internal/account"
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 	"github.com/coatcheck/coatcheck/sidecar/internal/fsutil"
 	"github.com/coatcheck/coatcheck/sidecar/internal/platform"
@@ -23,11 +24,14 @@ import (
 
 // fileStore implements Store for a directory. Like PHP, it ignores files owned by other users,
 // because session directories are usually world-writable.
+//
+// Root opens and lists the directories, which the owner often may not. It creates, renames and removes
+// files as the owner, who could have put any directory in the place of its own.
 type fileStore struct {
-	dir      string
-	depth    int // levels of subdirectories, each named after one character of the ID
-	php      PHP
-	uid, gid int // owner of the session files
+	dir   string
+	depth int // levels of subdirectories, each named after one character of the ID
+	php   PHP
+	owner account.Account // of the session files
 
 	staged   map[string]string   // temporary files that Close renames, by session ID
 	modified map[string]struct{} // directories that Close syncs
@@ -66,33 +70,64 @@ func (f *fileStore) closeDir() {
 }
 
 // openFile never follows a symbolic link at path, and never blocks on a FIFO.
-func (f *fileStore) openFile(path string, flags int) (*os.File, error) {
+func (f *fileStore) openFile(path string) (*os.File, error) {
 	dir, err := f.openDir(filepath.Dir(path))
 	if err != nil {
 		return nil, err
 	}
-	fd, err := unix.Openat(dir, filepath.Base(path), flags|unix.O_NOFOLLOW|unix.O_NONBLOCK|unix.O_CLOEXEC, 0o600)
+	fd, err := unix.Openat(dir, filepath.Base(path), unix.O_RDONLY|unix.O_NOFOLLOW|unix.O_NONBLOCK|unix.O_CLOEXEC, 0)
 	if err != nil {
 		return nil, os.NewSyscallError("open", err)
 	}
 	return os.NewFile(uintptr(fd), path), nil
 }
 
-func (f *fileStore) removeFile(path string) error {
+// changeEntry calls change as the owner, with the directory and the name of path.
+func (f *fileStore) changeEntry(path string, change func(dir int, name string) error) error {
 	dir, err := f.openDir(filepath.Dir(path))
 	if err != nil {
 		return err
 	}
-	return os.NewSyscallError("remove", unix.Unlinkat(dir, filepath.Base(path), 0))
+	return f.owner.Run(func() error { return change(dir, filepath.Base(path)) })
+}
+
+func (f *fileStore) createFile(path string) (file *os.File, err error) {
+	err = f.changeEntry(path, func(dir int, name string) error {
+		fd, err := unix.Openat(dir, name, unix.O_WRONLY|unix.O_CREAT|unix.O_EXCL|unix.O_CLOEXEC, 0o600)
+		if err != nil {
+			return os.NewSyscallError("create", err)
+		}
+		file = os.NewFile(uintptr(fd), path)
+		return nil
+	})
+	return file, err
+}
+
+func (f *fileStore) removeFile(path string) error {
+	return f.changeEntry(path, func(dir int, name string) error {
+		return os.NewSyscallError("remove", unix.Unlinkat(dir, name, 0))
+	})
 }
 
 // renameFile renames a file within its directory.
 func (f *fileStore) renameFile(from, to string) error {
-	dir, err := f.openDir(filepath.Dir(from))
-	if err != nil {
-		return err
+	return f.changeEntry(from, func(dir int, name string) error {
+		return os.NewSyscallError("rename", unix.Renameat(dir, name, dir, filepath.Base(to)))
+	})
+}
+
+// errOtherOwner is returned by Put if another user has a session with the same ID in the directory.
+var errOtherOwner = errors.New("the session file belongs to another user")
+
+// isTaken reports whether a session's file is another user's, and the directory's sticky bit keeps
+// the owner from replacing it. That must not fail the export of all other sessions.
+func (f *fileStore) isTaken(id string) bool {
+	file, err := os.Lstat(f.path(id))
+	if err != nil || fsutil.OwnerOf(file) == f.owner.UID {
+		return false
 	}
-	return os.NewSyscallError("rename", unix.Renameat(dir, filepath.Base(from), dir, filepath.Base(to)))
+	dir, err := os.Stat(filepath.Dir(f.path(id)))
+	return err == nil && dir.Mode()&fs.ModeSticky != 0 && fsutil.OwnerOf(dir) != f.owner.UID
 }
 
 func listDirectory(path string) ([]fs.DirEntry, error) {
@@ -168,7 +203,7 @@ func (f *fileStore) Get(ctx context.Context, id string) (*Session, error) {
 
 // readFile takes a shared lock, so that it never sees a partial write by PHP.
 func (f *fileStore) readFile(ctx context.Context, id string, skipped Tally) (*Session, error) {
-	file, err := f.openFile(f.path(id), unix.O_RDONLY)
+	file, err := f.openFile(f.path(id))
 	if errors.Is(err, fs.ErrNotExist) {
 		skipped[Expired]++
 		return nil, nil
@@ -185,7 +220,7 @@ func (f *fileStore) readFile(ctx context.Context, id string, skipped Tally) (*Se
 		skipped[NotRegular]++
 		return nil, nil
 	}
-	if int(info.Sys().(*syscall.Stat_t).Uid) != f.uid {
+	if int(info.Sys().(*syscall.Stat_t).Uid) != f.owner.UID {
 		skipped[OtherOwner]++
 		return nil, nil
 	}
@@ -230,13 +265,16 @@ func lockShared(ctx context.Context, file *os.File) error {
 }
 
 func (f *fileStore) Put(_ context.Context, s Session) error {
+	if f.isTaken(s.ID) {
+		return errOtherOwner
+	}
 	return f.redactError("write", s.ID, f.stageFile(s))
 }
 
 // stageFile writes a temporary file, which Close makes durable.
 func (f *fileStore) stageFile(s Session) error {
 	dir := filepath.Dir(f.path(s.ID))
-	file, err := f.openFile(filepath.Join(dir, ".coatcheck-export-"+rand.Text()), unix.O_WRONLY|unix.O_CREAT|unix.O_EXCL)
+	file, err := f.createFile(filepath.Join(dir, ".coatcheck-export-"+rand.Text()))
 	if err != nil {
 		return err
 	}
@@ -244,7 +282,8 @@ func (f *fileStore) stageFile(s Session) error {
 	modTime := unix.NsecToTimeval(min(s.Expires.Add(-f.php.lifetime()).UnixNano(), time.Now().UnixNano()))
 	_, err = file.Write(s.Data)
 	err = errors.Join(err, unix.Futimes(int(file.Fd()), []unix.Timeval{modTime, modTime}))
-	err = errors.Join(err, file.Chown(f.uid, f.gid), platform.PrepareBulkSync(file), file.Close())
+	// Chown fails the export of a user who is neither root nor the owner.
+	err = errors.Join(err, file.Chown(f.owner.UID, -1), platform.PrepareBulkSync(file), file.Close())
 	if previous, ok := f.staged[s.ID]; ok && err == nil {
 		err = f.removeFile(previous)
 	}
@@ -257,6 +296,9 @@ func (f *fileStore) stageFile(s Session) error {
 }
 
 func (f *fileStore) Delete(_ context.Context, id string) error {
+	if f.isTaken(id) {
+		return nil
+	}
 	err := f.removeFile(f.path(id))
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil

@@ -44,7 +44,7 @@ func TestFiles_AccountsForEveryEntry(t *testing.T) {
 		{link, 0, 1, Tally{OtherOwner: 1, Subdirectory: 2}},
 	} {
 		f := openTestFiles(t, tc.address, tc.lifetime)
-		f.uid += tc.uidOffset
+		f.owner.UID += tc.uidOffset
 		got := Tally{}
 		check.Must(t, f.Each(t.Context(), got, func(Session) error {
 			got[Copied]++

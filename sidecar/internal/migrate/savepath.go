@@ -23,6 +23,25 @@ var filesOptions = regexp.MustCompile(`^([0-9]+;){1,2}`)
 //
 // The extension (save_path.c) and the Composer client (SavePath.php) implement the same rule.
 func SessionPrefix(savePath, prefix string) (string, error) {
+	return derivePrefix(savePath, prefix, filepath.EvalSymlinks)
+}
+
+// TrustedSessionPrefix is like SessionPrefix, but returns an error if a site's symbolic link would
+// make root select the namespace of another site.
+func TrustedSessionPrefix(savePath, prefix string) (string, error) {
+	if os.Geteuid() != 0 {
+		return SessionPrefix(savePath, prefix)
+	}
+	return derivePrefix(savePath, prefix, func(path string) (string, error) {
+		dir, err := fsutil.Open(path)
+		if err != nil {
+			return "", err
+		}
+		return dir.Name(), dir.Close()
+	})
+}
+
+func derivePrefix(savePath, prefix string, followLinks func(string) (string, error)) (string, error) {
 	directory := filesOptions.ReplaceAllString(savePath, "")
 	if directory == "" || strings.Contains(directory, "://") {
 		return prefix, nil
@@ -37,27 +56,20 @@ func SessionPrefix(savePath, prefix string) (string, error) {
 		}
 		directory = cwd + "/" + directory // filepath.Join would apply ".." before symlinks
 	}
-	directory = resolvePath(directory)
+	directory, err := resolvePath(directory, followLinks)
+	if err != nil {
+		return "", err
+	}
+	resolvedDefault, err := resolvePath(defaultDirectory, filepath.EvalSymlinks)
 	switch {
-	case directory == resolvePath(defaultDirectory):
+	case err != nil:
+		return "", err
+	case directory == resolvedDefault:
 		return prefix, nil
 	case prefix == "":
 		return directory, nil
 	}
 	return directory + "//" + prefix, nil
-}
-
-// CheckSavePath returns an error if a site's symbolic link would make root select the namespace of
-// another site. The directory need not exist.
-func CheckSavePath(savePath string) error {
-	dir, err := fsutil.Open(filesOptions.ReplaceAllString(savePath, ""))
-	if errors.Is(err, fsutil.ErrUntrusted) {
-		return err
-	}
-	if err == nil {
-		return dir.Close()
-	}
-	return nil
 }
 
 // SavePathFor is the inverse of SessionPrefix. It never returns an empty path, whose namespace
@@ -71,13 +83,17 @@ func SavePathFor(sessionPrefix, prefix string) string {
 }
 
 // resolvePath canonicalizes an absolute path, following symlinks in the part that exists.
-func resolvePath(path string) string {
-	if resolved, err := filepath.EvalSymlinks(path); err == nil {
-		return resolved
+func resolvePath(path string, followLinks func(string) (string, error)) (string, error) {
+	resolved, err := followLinks(path)
+	if err == nil || errors.Is(err, fsutil.ErrUntrusted) {
+		return resolved, err
 	}
 	parent, name := filepath.Split(strings.TrimRight(path, "/"))
 	if parent == "" {
-		return "/"
+		return "/", nil
 	}
-	return filepath.Join(resolvePath(parent), name)
+	if resolved, err = resolvePath(parent, followLinks); err != nil {
+		return "", err
+	}
+	return filepath.Join(resolved, name), nil
 }

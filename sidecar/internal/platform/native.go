@@ -148,6 +148,28 @@ func BulkSync(dirs []string) error {
 	})
 }
 
+// SetCredentials sets the effective UID, the effective GID and the groups of the calling thread,
+// whose real UID must be 0. Package syscall would interrupt every thread for each of them, which is
+// too slow to do for every file of an export.
+func SetCredentials(uid, gid int, groups []int) error {
+	if err := setEffectiveID(unix.SYS_SETRESUID, 0); err != nil {
+		return err
+	}
+	err := errors.Join(unix.Setgroups(groups), setEffectiveID(unix.SYS_SETRESGID, gid), setEffectiveID(unix.SYS_SETRESUID, uid))
+	if err == nil && (unix.Geteuid() != uid || unix.Getegid() != gid) {
+		return unix.EOVERFLOW // on 32-bit systems, these calls truncate IDs to 16 bits
+	}
+	return err
+}
+
+func setEffectiveID(trap uintptr, id int) error {
+	const unchanged = ^uintptr(0)
+	if _, _, errno := unix.RawSyscall(trap, unchanged, uintptr(id), unchanged); errno != 0 {
+		return errno
+	}
+	return nil
+}
+
 // AdviseHugePages requests transparent huge pages for a region, if the kernel has them.
 func AdviseHugePages(region []byte) { _ = unix.Madvise(region, unix.MADV_HUGEPAGE) }
 

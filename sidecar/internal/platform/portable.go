@@ -169,6 +169,15 @@ func PrepareBulkSync(f *os.File) error { return f.Sync() }
 // BulkSync syncs each directory.
 func BulkSync(dirs []string) error { return forEachDirectory(dirs, (*os.File).Sync) }
 
+// SetCredentials sets the effective UID, the effective GID and the groups of the whole process, whose
+// real UID must be 0.
+func SetCredentials(uid, gid int, groups []int) error {
+	if err := syscall.Seteuid(0); err != nil {
+		return err
+	}
+	return errors.Join(syscall.Setgroups(groups), syscall.Setegid(gid), syscall.Seteuid(uid))
+}
+
 // AdviseHugePages does nothing.
 func AdviseHugePages([]byte) {}
 

@@ -105,7 +105,7 @@ func runAsNobody(cmd *exec.Cmd) *exec.Cmd {
 
 // poolSection returns the configuration of an additional pool.
 func poolSection(name, user string, lines ...string) string {
-	return fmt.Sprintf("[%s]\nlisten=DIR/%[1]s.sock\nuser=%s\npm=ondemand\npm.max_children=1\n%s", name, user, strings.Join(lines, "\n"))
+	return fmt.Sprintf("[%s]\nlisten=DIR/%[1]s.sock\nuser=%s\nlisten.owner=%[2]s\npm=ondemand\npm.max_children=1\n%s", name, user, strings.Join(lines, "\n"))
 }
 
 var sectionPattern = regexp.MustCompile(`listen=(.*)\nuser=(.*)`)
@@ -118,6 +118,7 @@ func startPools(t *testing.T, d *harness.Daemon, sections ...string) pools {
 
 func startFPM(t *testing.T, dir string, ini []string, conf ...string) pools {
 	t.Helper()
+	conf = append([]string{"listen.owner=" + harness.WorkerName(t)}, conf...)
 	fpm := pools{
 		Pool: harness.StartPool(t, dir, harness.PoolConfig{Workers: 1, Ini: ini, Conf: conf}),
 		args: []string{"--pool", "unix:" + dir + "/fpm.sock=" + harness.WorkerName(t)},

@@ -38,7 +38,7 @@ func TestDoctor_PassesHealthyInstallation(t *testing.T) {
 	marker := filepath.Join(harness.NewDir(t), "prepend.php")
 	harness.Must(t, os.WriteFile(marker, []byte("<?php exit('the site ran');"), 0o644))
 	fpm := startPools(t, d,
-		poolSection("other-user", "nobody", "listen.owner=nobody"),
+		poolSection("other-user", "nobody"),
 		strings.Replace(poolSection("directory", "www-data", "php_admin_value[session.save_path]=/srv/shop"), "DIR/directory.sock", listener.Addr().String(), 1),
 		poolSection("url", "www-data", `php_value[session.save_path]="unix://`+d.Socket()+`?prefix=blog"`),
 		poolSection("prepend", "www-data", "php_value[coatcheck.prefix]=wiki", "php_value[auto_prepend_file]="+marker, "php_value[session.auto_start]=1"),
@@ -153,10 +153,24 @@ func TestDoctor_ProbesInsideOpenBasedir(t *testing.T) {
 	t.Parallel()
 	d := harness.StartDaemon(t, harness.SocketGroupSetting())
 	site := harness.NewDir(t)
+	harness.MkdirForWorkers(t, site)
 	fpm := startFPM(t, site, d.SessionIni(), "php_admin_value[open_basedir]=DIR")
 	runDoctor(t, d, fpm).expect("pool", "probe", "skipped", "--probe-dir unix:"+site+"/fpm.sock=DIRECTORY")
 	runDoctor(t, d, fpm, "--probe-dir", "unix:"+site+"/fpm.sock="+site).expect("pool fpm", "socket", "ok", d.Socket())
 	expectNoProbeFiles(t, site)
+}
+
+func TestDoctor_SkipsPoolThatAdmitsOnlyWebServer(t *testing.T) {
+	t.Parallel()
+	check.RequireRoot(t, "run pools as several users")
+	d := harness.StartDaemon(t, "socket_mode = '0666'")
+	webServer := []string{"listen.group=www-data", "listen.mode=0660"}
+	r := runDoctor(t, d, startPools(t, d,
+		poolSection("closed", "nobody", append(webServer, "listen.owner=www-data")...),
+		poolSection("fixed", "nobody", webServer...),
+	))
+	r.expect("pool closed", "probe", "skipped", "listen.owner = nobody")
+	r.expect("pool fixed", "socket", "ok", d.Socket())
 }
 
 func TestDoctor_FindsMissingExtension(t *testing.T) {
@@ -210,13 +224,14 @@ func TestDoctor_SkipsWhatItCannotCheck(t *testing.T) {
 	r.expect("pool fpm", "socket", "failed", "systemctl start coatcheck")
 
 	fpm.Stop()
-	runDoctor(t, d, fpm).expect("pool fpm", "probe", "skipped", "check the address")
+	runDoctor(t, d, fpm).expect("pool fpm", "probe", "skipped", "Check the address")
 }
 
 func TestDoctor_RemovesProbeWhenInterrupted(t *testing.T) {
 	t.Parallel()
 	d := harness.StartDaemon(t, harness.SocketGroupSetting())
 	site := harness.NewDir(t)
+	harness.MkdirForWorkers(t, site)
 	fpm := startFPM(t, site, d.SessionIni())
 	worker := fpm.Children(t)[0]
 	harness.Must(t, syscall.Kill(worker, syscall.SIGSTOP))

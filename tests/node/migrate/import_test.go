@@ -95,7 +95,7 @@ func sessionID(i int) string { return fmt.Sprintf("session%025d", i) }
 // startRedis returns a client and the session.save_path for a new Redis server.
 func startRedis(t *testing.T) (*redis.Client, string) {
 	t.Helper()
-	socket := harness.StartRedis(t)
+	socket := harness.StartRedis(t, "--unixsocketperm", "666")
 	harness.Must(t, os.Chmod(socket, 0o777))
 	client := redis.NewClient(&redis.Options{Network: "unix", Addr: socket, DB: 2})
 	t.Cleanup(func() { client.Close() })

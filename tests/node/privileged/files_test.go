@@ -3,6 +3,7 @@ package privileged
 import (
 	"io/fs"
 	"os"
+	"strconv"
 	"strings"
 	"testing"
 
@@ -30,6 +31,8 @@ func TestRoot_RefusesLinksOfOtherUsers(t *testing.T) {
 		"cluster rotate-secret add SITE/link/secret",
 		"backup --key-file SITE/link/secret " + backup,
 		"sessions end --save-path SITE/link",
+		"sessions end --save-path SITE/link/missing", // a namespace needs no directory
+		"export --user nobody --save-path SITE/link SITE",
 	} {
 		victim := harness.NewDir(t)
 		harness.Must(t, os.Mkdir(victim+"/sub", 0o755))
@@ -114,4 +117,84 @@ func TestImport_RefusesStateOfOtherUser(t *testing.T) {
 	h.attack("mkdir state; echo -n data >sess_abc")
 	h.expect(1, "another user controls", "import", "--once", "--user", attacker, "--state-dir", h.site+"/state", h.site)
 	expectEntries(t, h.site+"/state", 0)
+}
+
+// A user can rename any directory inside one of its own, whoever owns it.
+func TestExport_WritesWithPrivilegesOfOwner(t *testing.T) {
+	h := newHost(t)
+	h.storeSession()
+	harness.Must(t, os.Mkdir(h.site+"/conf.d", 0o755))
+	harness.Must(t, os.Chmod(h.site+"/conf.d", 0o775)) // root's group must not help either
+	h.attack("mv conf.d sessions")
+	h.expect(1, "as user nobody", "export", "--user", attacker, "--save-path=", h.site+"/sessions")
+	h.expect(1, "as user nobody", "export", "--user", strconv.Itoa(attackerUID), "--save-path=", h.site+"/sessions")
+	expectEntries(t, h.site+"/sessions", 0)
+}
+
+// newSharedSessionDir returns a directory like Debian's /var/lib/php/sessions, which only root can list.
+func newSharedSessionDir(t *testing.T) string {
+	t.Helper()
+	dir := harness.NewDir(t)
+	harness.Must(t, os.Chmod(dir, 0o733|fs.ModeSticky))
+	return dir
+}
+
+func TestMigration_UsesDirectoryThatOnlyRootCanList(t *testing.T) {
+	h := newHost(t)
+	dir := newSharedSessionDir(t)
+	h.attack(`echo -n kept >"$1/sess_kept"; echo -n ended >"$1/sess_ended"`, dir)
+	h.expect(0, "2 copied", "import", "--once", "--user", attacker, "--save-path=", dir)
+	h.expect(0, "", "sessions", "end", harness.SessionHandle("ended"))
+	h.attack(`rm "$1/sess_kept"`, dir)
+	h.expect(0, "1 copied\n  1 removed", "export", "--user", attacker, "--save-path=", dir)
+	h.attack(`test -O "$1/sess_kept"; test "$(cat "$1/sess_kept")" = kept`, dir)
+	expectEntries(t, dir, 1)
+}
+
+// PHP in a container can have a UID that the host does not know.
+func TestExport_WritesAsUnlistedUID(t *testing.T) {
+	h := newHost(t)
+	h.storeSession()
+	dir := newSharedSessionDir(t)
+	const uid = 54321
+	h.expect(0, "1 copied", "export", "--user", strconv.Itoa(uid), "--owner", attacker, "--save-path=", dir)
+	var file unix.Stat_t
+	harness.Must(t, unix.Stat(dir+"/sess_abc", &file))
+	if file.Uid != uid || file.Gid == 0 {
+		t.Errorf("the file belongs to %d:%d, want user %d and not root's group", file.Uid, file.Gid, uid)
+	}
+}
+
+// The site chooses the IDs of its sessions, and so the files that an export replaces and deletes.
+func TestExport_SparesSessionsOfOtherUsers(t *testing.T) {
+	h := newHost(t)
+	h.attack("for id in replaced deleted own; do echo -n forged >sess_$id; done")
+	h.expect(0, "3 copied", "import", "--once", "--user", attacker, "--save-path=", h.site)
+	h.expect(0, "", "sessions", "end", harness.SessionHandle("deleted"))
+	dir := newSharedSessionDir(t)
+	victims := []string{dir + "/sess_replaced", dir + "/sess_deleted"}
+	for _, path := range victims {
+		harness.Must(t, os.WriteFile(path, []byte("victim's"), 0o600))
+	}
+	h.expect(0, "1 copied\n  1 skipped: not owned by --user", "export", "--user", attacker, "--save-path=", dir)
+	for _, path := range victims {
+		if text, err := os.ReadFile(path); err != nil || string(text) != "victim's" {
+			t.Errorf("%s has changed: %q, %v", path, text, err)
+		}
+	}
+	expectEntries(t, dir, 3)
+}
+
+func TestMigration_RefusesPlantedTLSFiles(t *testing.T) {
+	h := newHost(t)
+	victim := harness.NewDir(t) + "/key.pem"
+	harness.Must(t, os.WriteFile(victim, []byte("root's\n"), 0o600))
+	h.attack(`ln -s "$1" link; mkfifo fifo; touch empty`, victim)
+	for _, option := range []string{"stream[cafile]=", "stream[local_cert]=", "stream[local_cert]=" + h.site + "/empty&stream[local_pk]="} {
+		address := "tls://127.0.0.1:1?" + option + h.site
+		h.expect(1, "another user controls", "import", "--once", "--user", attacker, address+"/link")
+		if !t.Failed() { // or else it would block until the timeout
+			h.expect(1, "not a regular file", "import", "--once", "--user", attacker, address+"/fifo")
+		}
+	}
 }

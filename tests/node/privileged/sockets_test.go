@@ -7,6 +7,7 @@ import (
 	"os"
 	"os/exec"
 	"strings"
+	"sync/atomic"
 	"testing"
 
 	"github.com/coatcheck/coatcheck/tests/internal/harness"
@@ -119,9 +120,38 @@ func TestDoctor_LendsNoPrivilegesToSite(t *testing.T) {
 	harness.StartPool(t, victim, harness.PoolConfig{Workers: 1, Conf: []string{"access.log=DIR/access.log", "access.format=%f"}})
 	h.attack(`ln -s "$1" pool.sock`, victim+"/fpm.sock")
 	address := "unix:" + h.site + "/pool.sock"
-	h.expect(4, "another user controls", "doctor", "--pool", address+"="+attacker, "--probe-dir", address+"="+h.site)
+	h.expect(4, "listen.owner = nobody", "doctor", "--pool", address+"="+attacker, "--probe-dir", address+"="+h.site)
 	if scripts, err := os.ReadFile(victim + "/access.log"); err != nil || strings.Contains(string(scripts), h.site) {
 		t.Errorf("the other pool ran %q (%v)", scripts, err)
 	}
 	expectEntries(t, h.site, 1)
+}
+
+// The attacker's address leads to a socket that admits only root.
+func TestDoctor_DoesNotConnectAsRoot(t *testing.T) {
+	h := newHost(t)
+	var wasContacted atomic.Bool
+	victim := relayAfter(t, "", func() { wasContacted.Store(true) })
+	harness.Must(t, os.Chmod(victim, 0o660))
+	h.attack(`ln -s "$1" pool.sock`, victim)
+	h.expect(4, "listen.owner = nobody", "doctor", "--pool", "unix:"+h.site+"/pool.sock="+attacker)
+	if wasContacted.Load() {
+		t.Error("doctor connected to a socket that the pool's user may not use")
+	}
+}
+
+// The attacker's address leads to the Redis server of another site.
+func TestMigration_ConnectsToRedisAsOwner(t *testing.T) {
+	h := newHost(t)
+	h.storeSession()
+	victim := harness.StartRedis(t, "--unixsocketperm", "660")
+	redisCLI := check.RequireProgram(t, "redis-cli")
+	harness.Must(t, exec.Command(redisCLI, "-s", victim, "setex", "PHPREDIS_SESSION:secret", "1000", "a|i:1;").Run())
+	h.attack(`ln -s "$1" redis.sock`, victim)
+	address := "unix://" + h.site + "/redis.sock"
+	h.expect(1, "as user nobody", "import", "--once", "--user", attacker, address)
+	h.expect(1, "as user nobody", "export", "--user", attacker, address)
+	if keys, err := exec.Command(redisCLI, "-s", victim, "keys", "*").Output(); err != nil || string(keys) != "PHPREDIS_SESSION:secret\n" {
+		t.Errorf("the other site's Redis has the keys %q (%v)", keys, err)
+	}
 }

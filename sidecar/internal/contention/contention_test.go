@@ -192,7 +192,7 @@ func TestSuggestion_IsWithheldIfChangeMayBeUnknown(t *testing.T) {
 	}
 
 	f.nowMS += interval.Milliseconds()
-	for i := range maxEntries {
+	for i := range maxUserEntries {
 		f.RecordHold(route(fmt.Sprint(i)), Laravel, false)
 	}
 	f.RecordChange(route("export"))
@@ -203,16 +203,16 @@ func TestSuggestion_IsWithheldIfChangeMayBeUnknown(t *testing.T) {
 
 func TestRecorder_BoundsRoutesPerTenantAndUser(t *testing.T) {
 	f := newFixture()
-	const routes = 3 * maxEntries
+	const routes = 3 * maxUserEntries
 	for i := range routes {
 		f.block(fmt.Sprint("holder", i), route(fmt.Sprint("waiter", i)), 1)
 		f.RecordHold(route(fmt.Sprint("holder", i)), PlainPHP, false)
 	}
-	if b := f.currentBucket(route("").owner()); len(b.blocking) != maxEntries+1 || len(b.usage) != maxEntries+1 {
-		t.Errorf("%d pairs and %d routes, want %d and the overflow", len(b.blocking), len(b.usage), maxEntries)
+	if b := f.currentBucket("shop"); len(b.blocking.entries) != maxUserEntries+1 || len(b.usage.entries) != maxUserEntries+1 {
+		t.Errorf("%d pairs and %d routes, want %d and the overflow", len(b.blocking.entries), len(b.usage.entries), maxUserEntries)
 	}
 	report := f.report()
-	if top := report.Routes[0]; top.Route != Other || top.WaitedMS != routes-maxEntries || len(report.Routes) != status.MaxBlockingRoutes {
+	if top := report.Routes[0]; top.Route != Other || top.WaitedMS != routes-maxUserEntries || len(report.Routes) != status.MaxBlockingRoutes {
 		t.Errorf("%d routes, starting with %+v", len(report.Routes), top)
 	}
 	f.block("export", Route{Tenant: "blog", Name: "cart"}, 1)
@@ -222,6 +222,63 @@ func TestRecorder_BoundsRoutesPerTenantAndUser(t *testing.T) {
 	f.block("export", Route{Tenant: "shop", Session: true, User: "eve", Name: "cart"}, 1)
 	if got := BuildReport(Query{Tenant: "shop", User: "eve"}, f.Sample).Routes; len(got) != 1 || got[0].Route != "export" {
 		t.Errorf("another user's report: %+v", got)
+	}
+}
+
+func routeOfUser(user, name string) Route {
+	return Route{Tenant: "shop", Session: true, User: user, Name: name}
+}
+
+func TestRecorder_BoundsUsersPerTenant(t *testing.T) {
+	f := newFixture()
+	const users = 3 * maxTenantEntries
+	for i := range users {
+		f.block("export", routeOfUser(fmt.Sprint(i), "cart"), 1)
+	}
+	pairs := f.Sample(Query{}).Blocking
+	waits := 0
+	for _, blocking := range pairs {
+		waits += blocking.Waits
+	}
+	if len(pairs) != maxTenantEntries+1 || waits != users {
+		t.Errorf("%d pairs with %d waits, want %d and the overflow with %d", len(pairs), waits, maxTenantEntries, users)
+	}
+	if top := f.report().Routes[0]; top.Route != Other || top.User != Other {
+		t.Errorf("the report starts with %+v", top)
+	}
+	if got := BuildReport(Query{Tenant: "shop", User: "0"}, f.Sample).Routes; len(got) != 1 || got[0].Route != "export" {
+		t.Errorf("the first user's report: %+v", got)
+	}
+	f.block("export", Route{Tenant: "blog", Name: "cart"}, 1)
+	if got := BuildReport(Query{Tenant: "blog"}, f.Sample).Routes; len(got) != 1 || got[0].Route != "export" {
+		t.Errorf("another tenant's report: %+v", got)
+	}
+}
+
+func TestRecorder_FloodingUsersLeaveRoomForOthers(t *testing.T) {
+	f := newFixture()
+	for user := range 2 * maxTenantEntries / maxUserEntries {
+		for i := range 2 * maxUserEntries {
+			f.block(fmt.Sprint(i), routeOfUser(fmt.Sprint(user), "cart"), 1)
+		}
+	}
+	f.block("export", route("cart"), 1)
+	if got := BuildReport(Query{Tenant: "shop", User: "www"}, f.Sample).Routes; len(got) != 1 || got[0].Route != "export" {
+		t.Errorf("another user's report: %+v", got)
+	}
+}
+
+func TestSuggestion_IsWithheldIfTenantHadNoRoomForChange(t *testing.T) {
+	f := newFixture()
+	f.block("export", route("cart"), 10)
+	f.RecordHold(route("export"), Laravel, false)
+	f.nowMS += interval.Milliseconds()
+	for i := range maxTenantEntries {
+		f.RecordHold(routeOfUser(fmt.Sprint(i), "cart"), Laravel, false)
+	}
+	f.RecordChange(route("export"))
+	if s := f.report().Routes[0].Suggestion; s != nil {
+		t.Errorf("%v after a change in a full interval", s)
 	}
 }
 

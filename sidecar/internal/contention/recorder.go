@@ -4,7 +4,7 @@
 // did to the session on the holder's node. [BuildReport] combines the samples of all nodes.
 //
 // Recording cannot fail and performs no I/O, and no decision about a request depends on it. Its
-// memory is bounded per tenant and user, apart from a fixed amount for each waiting request.
+// memory is bounded per tenant, apart from a fixed amount for each waiting request.
 package contention
 
 import (
@@ -18,11 +18,9 @@ const Period = time.Hour
 const (
 	interval  = 5 * time.Minute
 	intervals = int64(Period/interval) + 1 // including the current one
-	// maxEntries limits each table of an owner's interval. Further routes are counted as Other.
-	maxEntries = 1000
 )
 
-// Other stands for the routes that exceed a limit.
+// Other stands for the routes or users that exceed a limit.
 const Other = "(other)"
 
 // Route is the name under which a client uses one kind of lock.
@@ -40,14 +38,6 @@ func (r Route) named(name string) Route {
 	r.Name = name
 	return r
 }
-
-// overflow returns the route under which r is counted if a table is full.
-func (r Route) overflow() Route { return r.named(Other) }
-
-// owner identifies the routes that share a limit, so that no user can crowd out another's.
-type owner struct{ tenant, user string }
-
-func (r Route) owner() owner { return owner{tenant: r.Tenant, user: r.User} }
 
 // Pair is a route that held a lock, and the name of a route that waited for it.
 type Pair struct {
@@ -88,11 +78,11 @@ func (u *Usage) add(other Usage) {
 	u.Framework = max(u.Framework, other.Framework)
 }
 
-// bucket holds an owner's events of one interval.
+// bucket holds a tenant's events of one interval.
 type bucket struct {
 	number   int64 // of the interval
-	blocking map[Pair]*Blocking
-	usage    map[Route]*Usage
+	blocking table[Pair, Blocking]
+	usage    table[Route, Usage]
 }
 
 // Recorder records the events of one node. It is safe for concurrent use.
@@ -100,16 +90,16 @@ type Recorder struct {
 	now func() time.Duration
 
 	mu      sync.Mutex
-	owners  map[owner]*[intervals]bucket // guarded by mu
-	queues  map[Lock]*queue              // of the locks that have waiters; guarded by mu
-	blocked map[Route]int                // current waiters, by holder; guarded by mu
+	tenants map[string]*[intervals]bucket // guarded by mu
+	queues  map[Lock]*queue               // of the locks that have waiters; guarded by mu
+	blocked map[Route]int                 // current waiters, by holder; guarded by mu
 }
 
 // NewRecorder returns an empty Recorder. now returns the monotonic time since any past instant.
 func NewRecorder(now func() time.Duration) *Recorder {
 	return &Recorder{
 		now:     now,
-		owners:  make(map[owner]*[intervals]bucket),
+		tenants: make(map[string]*[intervals]bucket),
 		queues:  make(map[Lock]*queue),
 		blocked: make(map[Route]int),
 	}
@@ -130,36 +120,22 @@ func (r *Recorder) RecordChange(route Route) { r.recordUsage(route, Usage{Change
 func (r *Recorder) recordUsage(route Route, usage Usage) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	ensureEntry(r.currentBucket(route.owner()).usage, route, route.overflow()).add(usage)
+	r.currentBucket(route.Tenant).usage.ensureEntry(route).add(usage)
 }
 
 // currentBucket requires that r.mu is held.
-func (r *Recorder) currentBucket(o owner) *bucket {
-	buckets := r.owners[o]
+func (r *Recorder) currentBucket(tenant string) *bucket {
+	buckets := r.tenants[tenant]
 	if buckets == nil {
 		buckets = new([intervals]bucket)
-		r.owners[o] = buckets
+		r.tenants[tenant] = buckets
 	}
 	number := int64(r.now() / interval)
 	b := &buckets[number%intervals]
-	if b.usage == nil || b.number != number {
-		*b = bucket{number: number, blocking: make(map[Pair]*Blocking), usage: make(map[Route]*Usage)}
+	if b.number != number {
+		*b = bucket{number: number}
 	}
 	return b
-}
-
-// ensureEntry returns the entry of key or, if the table has no room for it, that of overflow.
-func ensureEntry[K comparable, V any](table map[K]*V, key, overflow K) *V {
-	if entry := table[key]; entry != nil {
-		return entry
-	}
-	if len(table) >= maxEntries {
-		key = overflow
-	}
-	if table[key] == nil {
-		table[key] = new(V)
-	}
-	return table[key]
 }
 
 // Query selects the contents of a Sample.
@@ -182,7 +158,7 @@ func (r *Recorder) Sample(q Query) Sample {
 	defer r.mu.Unlock()
 	var sample Sample
 	current := int64(r.now() / interval)
-	for _, buckets := range r.owners {
+	for _, buckets := range r.tenants {
 		for _, b := range buckets {
 			if current-b.number < intervals {
 				b.addTo(&sample, q)
@@ -194,16 +170,16 @@ func (r *Recorder) Sample(q Query) Sample {
 
 func (b bucket) addTo(sample *Sample, q Query) {
 	for _, route := range q.UsageOf {
-		if usage := b.usage[route]; usage != nil {
+		if usage := b.usage.entries[route]; usage != nil {
 			sample.addUsage(route, *usage)
-		} else if others := b.usage[route.overflow()]; others != nil {
+		} else if others := b.usage.findOverflow(route); others != nil {
 			sample.addUsage(route, Usage{Changes: others.Changes}) // they may be this route's
 		}
 	}
 	if len(q.UsageOf) > 0 {
 		return
 	}
-	for pair, blocking := range b.blocking {
+	for pair, blocking := range b.blocking.entries {
 		if q.covers(pair.Holder) {
 			sample.addBlocking(pair, *blocking)
 		}

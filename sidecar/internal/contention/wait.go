@@ -177,14 +177,13 @@ func (w *Wait) End(succeeded bool) (blockedBy string) {
 	if len(shares) == 0 {
 		return ""
 	}
-	table := r.currentBucket(w.route.owner()).blocking
+	pairs := &r.currentBucket(w.route.Tenant).blocking
 	for _, s := range shares {
 		blocking := Blocking{Waited: s.waited, Waits: 1, MaxBlocked: s.maxBlocked}
 		if !succeeded {
 			blocking.Failed = 1
 		}
-		overflow := Pair{Holder: s.holder.overflow(), Waiter: Other}
-		ensureEntry(table, Pair{Holder: s.holder, Waiter: w.route.Name}, overflow).add(blocking)
+		pairs.ensureEntry(Pair{Holder: s.holder, Waiter: w.route.Name}).add(blocking)
 	}
 	return slices.MaxFunc(shares, func(a, b *share) int { return cmp.Compare(a.waited, b.waited) }).holder.Name
 }

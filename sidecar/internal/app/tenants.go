@@ -101,13 +101,13 @@ func warnIfFileLimitTooLow(cfg config.Config, log *slog.Logger) {
 }
 
 // maxUnreadFiles returns each socket's share of the kernel's limit on descriptors in flight, which
-// is RLIMIT_NOFILE. The shares add up to a quarter of it, because tracking an unread descriptor may
+// is RLIMIT_NOFILE. The shares add up to half of it, because tracking an unread descriptor may
 // take an open one, and those that earlier daemons have passed still count.
 func maxUnreadFiles(tenants int) int {
-	const maxShare = 1_024 // bounds the time to probe them all
+	const maxShare = 2_048 // bounds the time to probe them all
 	var limit unix.Rlimit
 	if err := unix.Getrlimit(unix.RLIMIT_NOFILE, &limit); err != nil {
 		return maxShare
 	}
-	return int(max(1, min(maxShare, limit.Cur/4/uint64(tenants))))
+	return int(max(1, min(maxShare, limit.Cur/2/uint64(tenants))))
 }

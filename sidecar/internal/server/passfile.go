@@ -12,21 +12,29 @@ import (
 )
 
 // ErrTooManyUnreadFiles is returned by PassFile if clients do not read the descriptors sent to them.
-var ErrTooManyUnreadFiles = errors.New("clients of this socket have left too many file descriptors unread")
+var ErrTooManyUnreadFiles = errors.New("this user has left its share of the socket's file descriptors unread")
 
 // unreadFiles tracks the descriptors that a server has passed and its clients may not have read.
 //
 // Linux counts them against the sender's RLIMIT_NOFILE, over all sockets, until the recipient reads
 // them or closes its end. Closing the daemon's end does not release them.
+//
+// A user is passed another one only while it has fewer than remain free. One user can therefore
+// take half of the limit, the next half of the rest, and so on.
 type unreadFiles struct {
-	mu      sync.Mutex
-	conns   map[*Conn]struct{} // each has at most one
-	orphans []int              // duplicates of closed connections' sockets, kept only to be probed
+	mu         sync.Mutex
+	conns      map[*Conn]int // the UID of each; a connection has at most one descriptor
+	orphans    []orphan
+	countByUID map[int]int // of conns and orphans
 }
 
-// PassFile sends a short, complete response together with a duplicate of f, without blocking. On
-// error nothing was sent, and the connection remains usable. It must be a Unix socket.
-func (c *Conn) PassFile(f *os.File, response []byte) error {
+// orphan is a duplicate of a closed connection's socket, kept only to be probed.
+type orphan struct{ fd, uid int }
+
+// PassFile sends a short, complete response together with a duplicate of f, without blocking. uid
+// is the client's user. On error nothing was sent, and the connection remains usable. It must be a
+// Unix socket.
+func (c *Conn) PassFile(uid int, f *os.File, response []byte) error {
 	if !c.writeMu.TryLock() {
 		return platform.ErrWouldBlock
 	}
@@ -34,13 +42,16 @@ func (c *Conn) PassFile(f *os.File, response []byte) error {
 	u := &c.server.unread
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	if _, tracked := u.conns[c]; tracked && c.mayHoldUnreadFiles() {
-		return ErrTooManyUnreadFiles
+	if _, tracked := u.conns[c]; tracked {
+		if c.mayHoldUnreadFiles() {
+			return ErrTooManyUnreadFiles
+		}
+		u.removeConn(c)
 	}
-	if u.count() >= c.server.MaxUnreadFiles {
+	if !u.hasRoom(uid, c.server.MaxUnreadFiles) {
 		u.removeRead()
 	}
-	if u.count() >= c.server.MaxUnreadFiles {
+	if !u.hasRoom(uid, c.server.MaxUnreadFiles) {
 		return ErrTooManyUnreadFiles
 	}
 	var sendErr error
@@ -51,25 +62,42 @@ func (c *Conn) PassFile(f *os.File, response []byte) error {
 	if err = errors.Join(err, sendErr); err != nil {
 		return fmt.Errorf("pass file descriptor: %w", err)
 	}
-	u.conns[c] = struct{}{}
+	u.conns[c] = uid
+	u.countByUID[uid]++
 	return nil
 }
 
-func (u *unreadFiles) count() int { return len(u.conns) + len(u.orphans) }
+func (u *unreadFiles) hasRoom(uid, limit int) bool {
+	free := limit - len(u.conns) - len(u.orphans)
+	return u.countByUID[uid] < free
+}
+
+func (u *unreadFiles) removeConn(c *Conn) {
+	u.decrementCount(u.conns[c])
+	delete(u.conns, c)
+}
+
+func (u *unreadFiles) decrementCount(uid int) {
+	u.countByUID[uid]--
+	if u.countByUID[uid] == 0 {
+		delete(u.countByUID, uid)
+	}
+}
 
 // removeRead stops tracking the sockets whose output was read or discarded. It requires u.mu.
 func (u *unreadFiles) removeRead() {
 	for c := range u.conns {
 		if !c.mayHoldUnreadFiles() {
-			delete(u.conns, c)
+			u.removeConn(c)
 		}
 	}
 	remaining := u.orphans[:0]
-	for _, fd := range u.orphans {
-		if platform.MayHoldUnreadFiles(fd) {
-			remaining = append(remaining, fd)
+	for _, o := range u.orphans {
+		if platform.MayHoldUnreadFiles(o.fd) {
+			remaining = append(remaining, o)
 		} else {
-			unix.Close(fd)
+			unix.Close(o.fd)
+			u.decrementCount(o.uid)
 		}
 	}
 	u.orphans = remaining
@@ -80,18 +108,20 @@ func (u *unreadFiles) closeConn(c *Conn) {
 	defer c.nc.Close()
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	if _, tracked := u.conns[c]; !tracked {
+	uid, tracked := u.conns[c]
+	if !tracked {
 		return
 	}
-	delete(u.conns, c)
+	u.removeConn(c)
 	_ = c.raw.Control(func(fd uintptr) { // fails only on a closed connection
 		if !platform.MayHoldUnreadFiles(int(fd)) {
 			return
 		}
 		// Out of descriptors, the daemon can only lose track of this one.
-		if orphan, err := unix.FcntlInt(fd, unix.F_DUPFD_CLOEXEC, 0); err == nil {
-			_ = unix.Shutdown(orphan, unix.SHUT_RDWR) // cannot fail on a Unix socket
-			u.orphans = append(u.orphans, orphan)
+		if duplicate, err := unix.FcntlInt(fd, unix.F_DUPFD_CLOEXEC, 0); err == nil {
+			_ = unix.Shutdown(duplicate, unix.SHUT_RDWR) // cannot fail on a Unix socket
+			u.orphans = append(u.orphans, orphan{fd: duplicate, uid: uid})
+			u.countByUID[uid]++
 		}
 	})
 }
@@ -99,8 +129,9 @@ func (u *unreadFiles) closeConn(c *Conn) {
 func (u *unreadFiles) closeOrphans() {
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	for _, fd := range u.orphans {
-		unix.Close(fd)
+	for _, o := range u.orphans {
+		unix.Close(o.fd)
+		u.decrementCount(o.uid)
 	}
 	u.orphans = nil
 }

@@ -31,7 +31,8 @@ type Server struct {
 	MemoryTimeout time.Duration
 	// DrainTimeout bounds how long Close waits before it closes connections forcibly.
 	DrainTimeout time.Duration
-	// MaxUnreadFiles limits the descriptors from Conn.PassFile that clients have yet to read.
+	// MaxUnreadFiles limits the descriptors from Conn.PassFile that clients have yet to read. One
+	// user can take half of them.
 	MaxUnreadFiles int
 
 	// Context is the parent context of blocked requests. It is canceled when draining times out.
@@ -61,7 +62,7 @@ func New(l net.Listener, log *slog.Logger, memoryTimeout time.Duration) *Server 
 		cancel:        cancel,
 		buffers:       sync.Pool{New: func() any { return new(buffers) }},
 		conns:         make(map[*Conn]struct{}),
-		unread:        unreadFiles{conns: make(map[*Conn]struct{})},
+		unread:        unreadFiles{conns: make(map[*Conn]int), countByUID: make(map[int]int)},
 	}
 }
 

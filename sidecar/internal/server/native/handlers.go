@@ -77,7 +77,7 @@ func (c *conn) respondWithFile(resp wire.Response, file *os.File) error {
 	w.BeginResponse(c.req.ID)
 	resp.Encode(w)
 	w.EndFrame(0)
-	if err := c.PassFile(file, frame); err != nil {
+	if err := c.PassFile(c.peer.uid, file, frame); err != nil {
 		return err
 	}
 	c.responseDeferred = true

@@ -14,6 +14,7 @@ import (
 	"github.com/coatcheck/coatcheck/tools/dev/check"
 )
 
+// testMaxUnreadFiles is the share of one user.
 const testMaxUnreadFiles = 3
 
 func startServerWithLiveness(t *testing.T) *testServer {
@@ -23,7 +24,7 @@ func startServerWithLiveness(t *testing.T) *testServer {
 	t.Cleanup(func() { file.Close() })
 	return startServer(t, func(cfg *Config, _ *locks.Config) {
 		cfg.Liveness = file
-		cfg.MaxUnreadFiles = testMaxUnreadFiles
+		cfg.MaxUnreadFiles = 2 * testMaxUnreadFiles
 	})
 }
 

@@ -20,7 +20,7 @@ func TestCacheAttach_LimitsUnreadDescriptors(t *testing.T) {
 		cache := nearcache.New(nil, nearcache.Config{Sizes: sizes, Memory: unlimitedMemory{}, Log: cfg.Log})
 		t.Cleanup(func() { check.Must(t, cache.Close()) })
 		cfg.NearCache = cache
-		cfg.MaxUnreadFiles = testMaxUnreadFiles
+		cfg.MaxUnreadFiles = 2 * testMaxUnreadFiles
 	})
 	isOffered := func() bool { return formatResult(field(t, srv.connect().mustCall("cache.attach"), "size")) != "0" }
 	for range 2 * testMaxUnreadFiles {

@@ -23,7 +23,8 @@ type evictor struct {
 	store     *Store
 	header    *command.Header
 	requester *tenant
-	nextShard int // values are evicted round-robin
+	nextShard int    // values are evicted round-robin
+	exceeded  *usage // whose limit causes the current eviction
 
 	evicted    int64 // entries
 	freedBytes int64
@@ -91,6 +92,7 @@ func (e *evictor) evictUntilFits(sc scope, d demand) bool {
 
 // evictOne evicts the next entry of the surplus, and reports whether there was one.
 func (e *evictor) evictOne(sc scope, surplus surplus) bool {
+	e.exceeded = sc.usage
 	for _, step := range evictionOrder {
 		var buffer [command.MemoryClassCount]command.MemoryClass
 		classes := buffer[:0]
@@ -144,11 +146,11 @@ func (e *evictor) evictFromTenant(t *tenant, classes []command.MemoryClass) bool
 func (e *evictor) recordEviction(t *tenant, class command.MemoryClass, bytes int64) {
 	e.evicted++
 	e.freedBytes += bytes
-	for _, u := range [...]*usage{&t.usage, &e.store.total} {
-		u.evicted[class].Add(1)
-		if class == command.ProtectedSessions {
-			u.protectedEvictedAt.Store(e.header.Now)
-		}
+	t.usage.evicted[class].Add(1)
+	e.store.total.evicted[class].Add(1)
+	if class == command.ProtectedSessions {
+		t.usage.protectedEvictedAt.Store(e.header.Now)
+		e.exceeded.protectedEvictedAt.Store(e.header.Now)
 	}
 }
 

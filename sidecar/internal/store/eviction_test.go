@@ -339,6 +339,45 @@ func TestEviction_ComparesValuesAndSessionsByRecency(t *testing.T) {
 	}
 }
 
+// permissiveTracker lets near caches hold every value.
+type permissiveTracker struct{}
+
+func (permissiveTracker) TrackFill(int, *command.Fill, time.Duration) bool { return true }
+func (permissiveTracker) Invalidate(int, command.Invalidation)             {}
+
+// Hits in a near cache do not reach the store, so it cannot know whether such a value is in use.
+func TestEviction_NearCachedValueOutlastsOnlyOtherValues(t *testing.T) {
+	fx := newFloodFixture(t, Limits{Total: floodLimit})
+	fx.store.TrackCaches(permissiveTracker{})
+	const hotKeys = 100
+	for i := range hotKeys {
+		fx.cache(fmt.Sprint("hot", i), 800)
+		fx.apply(&command.Fill{Header: forKey(fmt.Sprint("hot", i))})
+	}
+	fx.now += 2000
+	fx.fillCache(3 * floodLimit)
+	survivors := 0
+	for i := range hotKeys {
+		if fx.get(fmt.Sprint("hot", i)) != missing {
+			survivors++
+		}
+	}
+	if survivors < hotKeys/2 { // sampling misses some
+		t.Errorf("only %d of %d values that near caches may be serving outlasted unread ones", survivors, hotKeys)
+	}
+
+	for i := range 3 * floodLimit / 1000 {
+		fx.apply(&command.Fill{Header: forKey(fmt.Sprint("value", i))})
+	}
+	fx.now += 2000
+	for i := range 500 {
+		botRequests(fx)["cookieless"](i)
+	}
+	if evicted := fx.memoryStats().EvictedSessions; evicted != 0 {
+		t.Errorf("%d sessions were evicted before values that were last read earlier", evicted)
+	}
+}
+
 // Each new session would otherwise replace the previous one, which is older than the whole cache.
 func TestEviction_NewSessionsGainTheirShareFromABusyCache(t *testing.T) {
 	fx := newFloodFixture(t, Limits{Total: floodLimit})
@@ -347,6 +386,18 @@ func TestEviction_NewSessionsGainTheirShareFromABusyCache(t *testing.T) {
 	fx.now -= time.Hour.Milliseconds()
 	fx.flood("visitor", "token")
 	fx.assertPercent("probationary sessions", 4, 6, command.ProbationarySessions)
+}
+
+func TestStats_BlameOnlyTheLimitThatEvicts(t *testing.T) {
+	fx := newFloodFixture(t, Limits{Total: 4 * floodLimit, Tenants: map[string]int64{"default": floodLimit}})
+	for i := range 2000 {
+		botRequests(fx)["returning"](i)
+	}
+	total := &command.GetStats{Header: command.Header{Now: fx.now}}
+	fx.store.Apply(total)
+	if !fx.memoryStats().IsEvictingProtected || total.Response.IsEvictingProtected {
+		t.Errorf("tenant: %+v, total: %+v; want only the tenant to report the eviction", fx.memoryStats(), total.Response)
+	}
 }
 
 func TestStats_ReportEvictionOfProtectedSessionsWhileItLasts(t *testing.T) {

@@ -151,9 +151,20 @@ func (sh *shard) sampleLRU() (oldest *value) {
 // seconds, and are unknown after a restart or a failover.
 func (v *value) lastUse() int64 { return max(int64(v.lastAccess)*1000, int64(v.revision>>logicalBits)) }
 
-// isOlderThan orders values by their last use, and then by their last write.
+// recordAccess notes a read or a write at a time in Unix milliseconds.
+func (v *value) recordAccess(now int64) {
+	elapsed := max(v.lastAccess, uint32(now/1000)) - v.lastAccess
+	v.lastAccess += elapsed
+	v.cachedSeconds -= uint8(min(uint32(v.cachedSeconds), elapsed))
+}
+
+// lastPossibleUse is like lastUse, but assumes that near caches serve the value for as long as they
+// may. That guess decides between values, and must never cost a session.
+func (v *value) lastPossibleUse() int64 { return v.lastUse() + int64(v.cachedSeconds)*1000 }
+
+// isOlderThan orders values by their last possible use, and then by their last write.
 func (v *value) isOlderThan(other *value) bool {
-	return cmp.Or(cmp.Compare(v.lastUse(), other.lastUse()), cmp.Compare(v.revision, other.revision)) < 0
+	return cmp.Or(cmp.Compare(v.lastPossibleUse(), other.lastPossibleUse()), cmp.Compare(v.revision, other.revision)) < 0
 }
 
 // randomIndex returns a pseudorandom number in [0, n). A per-shard xorshift generator (Marsaglia,

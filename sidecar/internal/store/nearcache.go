@@ -37,7 +37,7 @@ func (sh *shard) fill(v *value, c *command.Fill) command.Result {
 	}
 	c.Response.ValidMillis = valid
 	if v != nil { // hits do not reach the store, and must not make the value look unused
-		v.lastAccess = max(v.lastAccess, uint32((c.Now+valid)/1000))
+		v.cachedSeconds = max(v.cachedSeconds, uint8(valid/1000))
 	}
 	return r
 }

@@ -98,6 +98,7 @@ type value struct {
 	uncompressedLen uint32  // 0 if data is not compressed
 	listIndex       int32   // index into bucket.valueList
 	lastAccess      uint32  // Unix seconds
+	cachedSeconds   uint8   // for how long after lastAccess a near cache may serve it
 	isCacheEntry    bool    // see command.Set.Evictable
 }
 
@@ -182,7 +183,7 @@ func (sh *shard) lookupValue(c *command.Header) *value {
 		v.expire(sh, c.Now)
 		return nil
 	}
-	v.lastAccess = max(v.lastAccess, uint32(c.Now/1000)) // see fill
+	v.recordAccess(c.Now)
 	return v
 }
 

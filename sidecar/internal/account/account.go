@@ -24,8 +24,8 @@ type Account struct {
 	groups []int // starting with the primary one
 }
 
-// noGroup is the conventional GID that grants nothing.
-const noGroup = 65534
+// noGroup is a GID that systems never assign, unlike 65534, which owns files as nogroup.
+const noGroup = 65535
 
 // Lookup accepts a name or a UID. A UID without an entry in the user database, as is common in
 // containers, is a member of no group.

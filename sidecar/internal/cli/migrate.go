@@ -314,6 +314,7 @@ func (e *exporter) run(cmd *cobra.Command, address string) error {
 		name = account.Username // as the daemon stores it
 	}
 	scope := exportScope{tenant: e.tenant, owner: cmp.Or(e.owner, name), prefix: prefix}
+	e.php.LockTimeout = e.source.timeout
 	destination, err := migrate.Open(address, e.php)
 	if err != nil {
 		return err
@@ -335,6 +336,9 @@ func (e *exporter) run(cmd *cobra.Command, address string) error {
 	fmt.Fprint(out, job.Outcomes)
 	if job.Outcomes[migrate.AlreadyExported] > 0 {
 		fmt.Fprintf(out, "If the destination has lost its data, delete %s and rerun.\n", history.Path)
+	}
+	if lost := job.Outcomes.Lost(); copyErr == nil && lost > 0 {
+		copyErr = fmt.Errorf("%d sessions or logouts were not exported; fix the cause above and rerun", lost)
 	}
 	return errors.Join(copyErr, history.Save())
 }

@@ -35,6 +35,15 @@ func NewExport(ctx context.Context, to Store, history *History) (*Export, error)
 
 // Apply copies a session, or deletes the stale version of a destroyed one.
 func (e *Export) Apply(ctx context.Context, s store.ExportedSession) error {
+	err := e.applyVersion(ctx, s)
+	if errors.Is(err, errOtherOwner) {
+		e.Outcomes[Taken]++
+		return nil
+	}
+	return err
+}
+
+func (e *Export) applyVersion(ctx context.Context, s store.ExportedSession) error {
 	version := fmt.Sprintf("%s/%d/%d", command.HandleOf(s.ID), s.Revision, s.ExpiresAt)
 	_, wasExported := e.history.entries[version]
 	existing, exists := e.expires[s.ID]
@@ -55,12 +64,7 @@ func (e *Export) Apply(ctx context.Context, s store.ExportedSession) error {
 		// The version that was imported is not newer, even if it has the longer lifetime.
 		e.Outcomes[Newer]++
 	default:
-		err := e.to.Put(ctx, Session{s.ID, s.Data, expires})
-		if errors.Is(err, errOtherOwner) {
-			e.Outcomes[OtherOwner]++
-			return nil
-		}
-		if err != nil {
+		if err := e.to.Put(ctx, Session{s.ID, s.Data, expires}); err != nil {
 			return err
 		}
 		e.Outcomes[Copied]++

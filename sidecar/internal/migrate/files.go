@@ -88,7 +88,29 @@ func (f *fileStore) changeEntry(path string, change func(dir int, name string) e
 	if err != nil {
 		return err
 	}
-	return f.owner.Run(func() error { return change(dir, filepath.Base(path)) })
+	return f.owner.Run(func() error {
+		if err := checkReachable(f.current); err != nil {
+			return err
+		}
+		return change(dir, filepath.Base(path))
+	})
+}
+
+// checkReachable returns an error unless the caller can reach dir by its name. A descriptor that root
+// has opened bypasses the permissions of the directory's ancestors.
+func checkReachable(dir *os.File) error {
+	opened, err := dir.Stat()
+	if err != nil {
+		return err
+	}
+	reached, err := os.Stat(dir.Name())
+	if err != nil {
+		return fmt.Errorf("reach the directory: %w", errors.Unwrap(err))
+	}
+	if !os.SameFile(opened, reached) {
+		return errors.New("the directory was replaced; rerun the export")
+	}
+	return nil
 }
 
 func (f *fileStore) createFile(path string) (file *os.File, err error) {
@@ -116,11 +138,11 @@ func (f *fileStore) renameFile(from, to string) error {
 	})
 }
 
-// errOtherOwner is returned by Put if another user has a session with the same ID in the directory.
+// errOtherOwner is returned by Put and Delete if another user has a file with the session's name.
 var errOtherOwner = errors.New("the session file belongs to another user")
 
 // isTaken reports whether a session's file is another user's, and the directory's sticky bit keeps
-// the owner from replacing it. That must not fail the export of all other sessions.
+// the owner from replacing it. That must not prevent the export of all other sessions.
 func (f *fileStore) isTaken(id string) bool {
 	file, err := os.Lstat(f.path(id))
 	if err != nil || fsutil.OwnerOf(file) == f.owner.UID {
@@ -224,7 +246,7 @@ func (f *fileStore) readFile(ctx context.Context, id string, skipped Tally) (*Se
 		skipped[OtherOwner]++
 		return nil, nil
 	}
-	if err := lockShared(ctx, file); err != nil {
+	if err := lockShared(ctx, file, f.php.LockTimeout); err != nil {
 		return nil, err
 	}
 	if info, err = file.Stat(); err != nil {
@@ -250,7 +272,12 @@ func (f *fileStore) readFile(ctx context.Context, id string, skipped Tally) (*Se
 	return &Session{id, data, expires}, nil
 }
 
-func lockShared(ctx context.Context, file *os.File) error {
+func lockShared(ctx context.Context, file *os.File, timeout time.Duration) error {
+	if timeout > 0 {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, timeout)
+		defer cancel()
+	}
 	for {
 		err := unix.Flock(int(file.Fd()), unix.LOCK_SH|unix.LOCK_NB)
 		if !errors.Is(err, unix.EWOULDBLOCK) {
@@ -258,7 +285,7 @@ func lockShared(ctx context.Context, file *os.File) error {
 		}
 		select {
 		case <-ctx.Done():
-			return fmt.Errorf("wait for file lock: %w", ctx.Err())
+			return fmt.Errorf("wait for file lock, which another process holds: %w", ctx.Err())
 		case <-time.After(10 * time.Millisecond):
 		}
 	}
@@ -297,7 +324,7 @@ func (f *fileStore) stageFile(s Session) error {
 
 func (f *fileStore) Delete(_ context.Context, id string) error {
 	if f.isTaken(id) {
-		return nil
+		return errOtherOwner
 	}
 	err := f.removeFile(f.path(id))
 	if errors.Is(err, fs.ErrNotExist) {

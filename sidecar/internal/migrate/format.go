@@ -54,6 +54,8 @@ type PHP struct {
 	// MaxSessionBytes is the size beyond which a session is counted as TooLarge without being read.
 	// If it is 0, the largest possible limits.max_frame applies.
 	MaxSessionBytes int
+	// LockTimeout limits the wait for the lock of each session file. If it is 0, there is no limit.
+	LockTimeout time.Duration
 }
 
 func (p PHP) lifetime() time.Duration {

@@ -22,13 +22,14 @@ const (
 	NotRegular
 	Subdirectory
 	OtherOwner
-	// The remaining outcomes log out a user.
+	// The remaining outcomes log out a user, or leave one with a stale session.
 	Misplaced
 	UnknownLifetime
 	InvalidID
 	Unrecognized
 	Undecodable
 	TooLarge
+	Taken
 
 	firstLoss = Misplaced
 )
@@ -52,6 +53,7 @@ var outcomeDescriptions = [...]string{
 	Unrecognized:    "LOST: has a session ID, but is not a session that Laravel's own drivers write",
 	Undecodable:     "LOST: compressed, or written in another --format",
 	TooLarge:        "LOST: larger than limits.max_frame",
+	Taken:           "LOST: another user owns the session's file; remove it, or give it to --user",
 }
 
 // Tally counts entries by outcome.

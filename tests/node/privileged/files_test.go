@@ -6,6 +6,7 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -176,13 +177,49 @@ func TestExport_SparesSessionsOfOtherUsers(t *testing.T) {
 	for _, path := range victims {
 		harness.Must(t, os.WriteFile(path, []byte("victim's"), 0o600))
 	}
-	h.expect(0, "1 copied\n  1 skipped: not owned by --user", "export", "--user", attacker, "--save-path=", dir)
+	h.expect(1, "1 copied\n  2 LOST: another user owns", "export", "--user", attacker, "--save-path=", dir)
 	for _, path := range victims {
 		if text, err := os.ReadFile(path); err != nil || string(text) != "victim's" {
 			t.Errorf("%s has changed: %q, %v", path, text, err)
 		}
 	}
 	expectEntries(t, dir, 3)
+
+	for _, path := range victims {
+		harness.Must(t, os.Chown(path, attackerUID, attackerUID))
+		harness.Must(t, os.Chtimes(path, time.Time{}, time.Now().Add(-time.Minute)))
+	}
+	h.expect(0, "1 copied\n  1 removed", "export", "--user", attacker, "--save-path=", dir)
+}
+
+func TestExport_WritesOnlyWhereOwnerCanReach(t *testing.T) {
+	h := newHost(t)
+	h.storeSession()
+	harness.Must(t, os.MkdirAll(h.site+"/private/a", 0o700))
+	harness.Must(t, os.Chmod(h.site+"/private/a", 0o777))
+	h.attack("mv private sessions")
+	for _, address := range []string{"1;" + h.site + "/sessions", h.site + "/sessions/a"} {
+		h.expect(1, "as user nobody", "export", "--user", attacker, "--save-path=", address)
+	}
+	expectEntries(t, h.site+"/sessions/a", 0)
+}
+
+func TestExport_GivesUnlistedUIDNoGroup(t *testing.T) {
+	h := newHost(t)
+	h.storeSession()
+	const nogroup = 65534
+	dir := harness.NewDir(t)
+	harness.Must(t, os.Chown(dir, 0, nogroup))
+	harness.Must(t, os.Chmod(dir, 0o770))
+	h.expect(1, "as user 54321", "export", "--user", "54321", "--owner", attacker, "--save-path=", dir)
+	expectEntries(t, dir, 0)
+}
+
+func TestExport_StopsWaitingForLockedFile(t *testing.T) {
+	h := newHost(t)
+	h.storeSession()
+	h.startAttack(h.site+"/locked", "exec 3>sess_held; flock 3; touch locked; exec sleep infinity")
+	h.expect(1, "wait for file lock", "export", "--timeout", "100ms", "--user", attacker, "--save-path=", h.site)
 }
 
 func TestMigration_RefusesPlantedTLSFiles(t *testing.T) {

@@ -114,12 +114,9 @@ func (f *frontend) inheritListeners() error {
 // hang forever.
 func (f *frontend) rejectUnusedListeners() error {
 	for address := range f.inherited {
-		return unusedListenerError(address)
+		return fmt.Errorf("systemd passed a socket for %s, but no setting has this address; %s", address, unusedListenerAdvice)
 	}
 	return nil
 }
 
-func unusedListenerError(address string) error {
-	return fmt.Errorf("systemd passed a socket for %s, but no setting has this address; set socket, admin, resp or a tenant's socket to the value of ListenStream=, or disable the socket unit",
-		address)
-}
+const unusedListenerAdvice = "set socket, admin, resp or a tenant's socket to the value of ListenStream=, or disable the socket unit"

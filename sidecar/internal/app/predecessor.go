@@ -23,7 +23,7 @@ type predecessor struct {
 	pid       int
 	files     map[int]fs.FileInfo      // open files and sockets, by descriptor
 	ports     map[string][]boundSocket // all listeners of the host, by "tcp" or "udp"
-	inherited []string                 // addresses of the sockets that systemd passed
+	inherited [][]string               // the candidate addresses of each socket that systemd passed
 }
 
 type boundSocket struct {
@@ -100,7 +100,7 @@ func listBoundSockets() (map[string][]boundSocket, error) {
 }
 
 // listInherited relies on inheritListeners, which keeps the original descriptors open.
-func (p *predecessor) listInherited() (addresses []string, err error) {
+func (p *predecessor) listInherited() (addresses [][]string, err error) {
 	environment, err := os.ReadFile(fmt.Sprintf("/proc/%d/environ", p.pid))
 	if err != nil {
 		return nil, err
@@ -111,37 +111,38 @@ func (p *predecessor) listInherited() (addresses []string, err error) {
 			count, _ = strconv.Atoi(value) // the daemon also ignores an invalid count
 		}
 	}
-	addressByInode, err := listUnixSockets()
+	candidatesByInode, err := listUnixSockets()
 	if err != nil {
 		return nil, err
 	}
 	for _, s := range p.ports["tcp"] {
-		addressByInode[s.inode] = s.address.String()
+		candidatesByInode[s.inode] = []string{s.address.String()}
 	}
 	for i := range count {
-		if address, found := addressByInode[socketInode(p.files[firstInheritedDescriptor+i])]; found {
-			addresses = append(addresses, address)
+		if candidates, found := candidatesByInode[socketInode(p.files[firstInheritedDescriptor+i])]; found {
+			addresses = append(addresses, candidates)
 		}
 	}
 	return addresses, nil
 }
 
-// listUnixSockets returns the paths of the host's Unix sockets by inode. Unlike procfs, it accepts
-// paths with spaces and skips malformed lines, which any user can cause with a newline in a path.
-func listUnixSockets() (map[uint64]string, error) {
+// listUnixSockets returns the candidate paths of the host's Unix sockets by inode. Any user can add
+// lines with a newline in a path, so only one candidate is real. Unlike procfs, it accepts paths with
+// spaces and skips malformed lines.
+func listUnixSockets() (map[uint64][]string, error) {
 	const inodeColumn = 6 // followed by the path, if there is one
 	table, err := os.ReadFile("/proc/net/unix")
 	if err != nil {
 		return nil, err
 	}
-	paths := make(map[uint64]string)
+	paths := make(map[uint64][]string)
 	for line := range strings.SplitSeq(string(table), "\n") {
 		columns := strings.Fields(line)
 		if len(columns) <= inodeColumn+1 {
 			continue
 		}
 		if inode, err := strconv.ParseUint(columns[inodeColumn], 10, 64); err == nil && inode != 0 {
-			paths[inode] = strings.Join(columns[inodeColumn+1:], " ")
+			paths[inode] = append(paths[inode], strings.Join(columns[inodeColumn+1:], " "))
 		}
 	}
 	return paths, nil

@@ -63,12 +63,13 @@ func PreflightReload(cfg config.Config, pid int, log *slog.Logger) error {
 func checkListeners(cfg config.Config, running *predecessor) error {
 	var errs []error
 	unclaimed := slices.Clone(running.inherited)
+	inherited := slices.Concat(running.inherited...)
 	for _, e := range listEndpoints(cfg) {
 		address := e.address.Address
 		var err error
 		switch {
-		case e.isInheritable() && slices.Contains(unclaimed, address):
-			unclaimed = slices.DeleteFunc(unclaimed, func(other string) bool { return other == address })
+		case e.isInheritable() && slices.Contains(inherited, address):
+			unclaimed = slices.DeleteFunc(unclaimed, func(candidates []string) bool { return slices.Contains(candidates, address) })
 		case e.address.Network == "unix":
 			err = server.ProbeUnix(address, e.perms, running.pid)
 		case e.setting == gossipSetting:
@@ -80,8 +81,8 @@ func checkListeners(cfg config.Config, running *predecessor) error {
 			errs = append(errs, fmt.Errorf("%s: %w", e.setting, err))
 		}
 	}
-	for _, address := range unclaimed {
-		errs = append(errs, unusedListenerError(address))
+	if len(unclaimed) > 0 { // the candidates may be forged, so none is named
+		errs = append(errs, errors.New("systemd passed a socket whose address no setting has; "+unusedListenerAdvice))
 	}
 	return errors.Join(errs...)
 }
@@ -147,9 +148,10 @@ func checkData(cfg config.Config, keys *journal.Keys) error {
 	return nil
 }
 
-// closestExisting returns path, or else its closest ancestor that is not missing.
+// closestExisting returns path, or else its closest ancestor that is not missing. A dangling link
+// exists, because it prevents a directory from being created in its place.
 func closestExisting(path string) string {
-	if _, err := os.Stat(path); errors.Is(err, fs.ErrNotExist) && path != filepath.Dir(path) {
+	if _, err := os.Lstat(path); errors.Is(err, fs.ErrNotExist) && path != filepath.Dir(path) {
 		return closestExisting(filepath.Dir(path))
 	}
 	return path
@@ -198,7 +200,7 @@ func checkAddresses(cfg config.Config) error {
 // addressesConflict reports whether a listener on a prevents one on b.
 func addressesConflict(a, b config.Addr) bool {
 	if a.Network == "unix" || b.Network == "unix" {
-		return a == b
+		return a.Network == b.Network && isSameEntry(a.Address, b.Address)
 	}
 	first, firstErr := net.ResolveTCPAddr(a.Network, a.Address)
 	second, secondErr := net.ResolveTCPAddr(b.Network, b.Address)
@@ -206,6 +208,18 @@ func addressesConflict(a, b config.Addr) bool {
 		return false // checkAddress reports the error
 	}
 	return portsConflict(first, second)
+}
+
+// isSameEntry reports whether two paths name one entry of a directory. The entry need not exist.
+func isSameEntry(a, b string) bool {
+	firstDir, firstName := filepath.Split(a)
+	secondDir, secondName := filepath.Split(b)
+	first, firstErr := os.Stat(firstDir + ".")
+	second, secondErr := os.Stat(secondDir + ".")
+	if firstErr != nil || secondErr != nil {
+		return a == b
+	}
+	return firstName == secondName && os.SameFile(first, second)
 }
 
 func portsConflict(a, b *net.TCPAddr) bool {

@@ -35,8 +35,9 @@ func TestParseSize(t *testing.T) {
 }
 
 func TestParseMode(t *testing.T) {
-	assertParses(t, parseMode, map[string]fs.FileMode{"0660": 0o660, "600": 0o600, "0o666": 0o666, "0": 0, "0777": 0o777})
+	assertParses(t, parseMode, map[string]fs.FileMode{"0660": 0o660, "600": 0o600, "0o666": 0o666, "200": 0o200, "0777": 0o777})
 	assertParseErrors(t, parseMode, map[string]string{"": "0660", "0888": "0660", "1777": "0660", "rw-rw----": "0660", "-1": "0660"})
+	assertParseErrors(t, parseMode, map[string]string{"0": "write permission", "0460": "write permission"})
 }
 
 func TestParseLevel(t *testing.T) {

@@ -37,7 +37,7 @@ var kinds = map[reflect.Type]kind{
 	reflect.TypeFor[time.Duration](): {description: "a duration", numeric: true, parse: untyped(parseDuration)},
 	reflect.TypeFor[Size]():          {description: "a size", numeric: true, parse: untyped(parseSize)},
 	reflect.TypeFor[AutoSize]():      {description: "auto, or a size", numeric: true, parse: untyped(parseAutoSize)},
-	reflect.TypeFor[fs.FileMode]():   {description: "permission bits in octal, from 0000 to 0777", parse: untyped(parseMode)},
+	reflect.TypeFor[fs.FileMode]():   {description: "permission bits in octal that let the owner write, up to 0777", parse: untyped(parseMode)},
 	reflect.TypeFor[slog.Level]():    {description: "one of debug, info, warn, error", parse: untyped(parseLevel)},
 	reflect.TypeFor[UIDs]():          {description: "a list of local user names or UIDs, or empty", numeric: true, list: true, parse: untyped(parseUIDs)},
 	reflect.TypeFor[AddrList]():      {description: "a list of host:port, or empty", list: true, parse: untyped(parseList)},
@@ -125,6 +125,10 @@ func parseMode(text string) (fs.FileMode, error) {
 	bits, err := strconv.ParseUint(strings.TrimPrefix(text, "0o"), 8, 32)
 	if err != nil || bits > uint64(fs.ModePerm) {
 		return 0, errors.New(`not an octal mode such as "0660"`)
+	}
+	const ownerWrite = 0o200
+	if bits&ownerWrite == 0 {
+		return 0, errors.New("the owner needs write permission, or the daemon cannot replace the socket when it restarts")
 	}
 	return fs.FileMode(bits), nil
 }

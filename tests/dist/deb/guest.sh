@@ -187,7 +187,7 @@ test_reload() {
     assert_reload_fails 'bind: permission denied' '1i resp = "127.0.0.1:81"'
     assert_reload_fails 'data directory /srv/coatcheck: .*(permission denied|read-only file system)' 's|^data = .*|data = "/srv/coatcheck"|'
     assert_reload_fails 'resp: .*socket /run/resp.sock: (permission denied|read-only file system)' '1i resp = "unix:/run/resp.sock"'
-    assert_reload_fails 'systemd passed a socket for' '/^socket = /d; 1i socket = "/run/coatcheck/other.sock"'
+    assert_reload_fails 'systemd passed a socket whose' '/^socket = /d; 1i socket = "/run/coatcheck/other.sock"'
     assert_reload_fails 'only root can set the owner' '1i tenants.blog = { socket = "/run/coatcheck/blog.sock", owner = "www-data" }'
     rm /etc/coatcheck/root-only
     log 'a reload fails, and keeps the daemon, if the next start would fail'

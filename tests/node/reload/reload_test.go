@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"syscall"
 	"testing"
 
 	"github.com/coatcheck/coatcheck/tests/internal/harness"
@@ -236,7 +237,40 @@ func TestReload_RefusesSocketDirectoryThatBecameReadOnly(t *testing.T) {
 func TestReload_RefusesToAbandonSocketOfSystemd(t *testing.T) {
 	s := newService(t)
 	s.start("")
-	s.mustRefuse("socket = 'DIR/other'", "systemd passed a socket for "+s.Socket())
+	s.mustRefuse("socket = 'DIR/other'", "systemd passed a socket whose address no setting has")
+}
+
+// Any user can add lines to /proc/net/unix, with a newline in the name of an abstract socket.
+func TestReload_IgnoresForgedSocketTable(t *testing.T) {
+	s := newService(t)
+	s.start("")
+	var inherited syscall.Stat_t
+	harness.Must(t, syscall.Stat(fmt.Sprintf("/proc/%d/fd/3", s.PID()), &inherited))
+	for i := range 60 { // the table is in hash order, so some precede the real line and some follow it
+		listen(t, "unix", fmt.Sprintf("@%d\na b c d e f %d /forged", i, inherited.Ino))
+	}
+	if output, err := s.execReload("socket = 'DIR/other'"); err == nil || strings.Contains(output, "/forged") {
+		t.Errorf("got %v and %q, want a refusal without the forged path", err, output)
+	}
+	s.mustReload("")
+}
+
+func TestReload_RefusesUnusablePathsAndModes(t *testing.T) {
+	const tenant = "[tenants.shop]\nsocket = 'DIR/shop'\n"
+	for name, c := range map[string]struct{ settings, message string }{
+		"dangling data link":    {settings: "data = 'DIR/dangling'", message: "data directory"},
+		"below a dangling link": {settings: "data = 'DIR/dangling/data'", message: "data directory"},
+		"alias of a socket":     {settings: tenant + "resp = 'unix:DIR/alias/shop'", message: "also used by tenants.shop.socket"},
+		"mode without owner":    {settings: tenant + "mode = '0060'", message: "owner needs write permission"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := newService(t)
+			harness.Must(t, os.Symlink("missing/data", s.Path("dangling")))
+			harness.Must(t, os.Symlink(".", s.Path("alias")))
+			s.start("")
+			s.mustRefuse(c.settings, c.message)
+		})
+	}
 }
 
 func TestReload_RefusesDataDirectoryOfAnotherDaemon(t *testing.T) {

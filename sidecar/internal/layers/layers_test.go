@@ -24,7 +24,7 @@ var layers = [][]string{
 	{"cluster/replica"},
 	{"cluster"},
 	{"locks", "config"},
-	{"server"},
+	{"server", "account"},
 	{"server/native", "server/redis", "server/admin", "fastcgi"},
 	{"migrate"},
 	{"app", "doctor"},

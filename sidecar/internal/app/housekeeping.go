@@ -97,8 +97,7 @@ func (h *housekeeper) logEvictedSessions(now time.Time) {
 			continue
 		}
 		h.evictionLogs[t.Name] = current
-		h.log.Warn("evicting sessions of returning visitors; raise the memory limit if they are labeled, "+
-			"and set coatcheck.label_key to tell users from bots",
+		h.log.Warn("evicting sessions of returning visitors; set coatcheck.label_key to tell users from bots, and raise the memory limit if users are evicted",
 			"tenant", t.Name, "unlabeled", current.protected-previous.protected, "labeled", current.labeled-previous.labeled)
 	}
 }

@@ -30,11 +30,6 @@ func (p *Probation) Extend(now int64, base time.Duration) {
 // IsActive reports whether the node is on probation at now.
 func (p Probation) IsActive(now int64) bool { return now < p.endsAt }
 
-// WasExtendedWithin reports whether the node is on probation, and was unresponsive within d before now.
-func (p Probation) WasExtendedWithin(now int64, d time.Duration) bool {
-	return p.IsActive(now) && now-(p.endsAt-p.length) < d.Milliseconds()
-}
-
 // IsForgotten reports whether p is equivalent to the zero value from now on.
 func (p Probation) IsForgotten(now int64, base time.Duration) bool {
 	return now-p.endsAt >= maxProbationFactor*base.Milliseconds()

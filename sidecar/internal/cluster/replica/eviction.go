@@ -14,7 +14,7 @@ func (e *Engine) mayEvict(shard int) bool {
 // requestEvictions asks the leaders of the local replicas to evict when memory is low. Otherwise a
 // server that leads few groups could fill up with replicated entries and reject sessions.
 func (e *Engine) requestEvictions() {
-	isEligible := e.isEligibleToLead() // a sick server must not cost the others their data
+	isEligible := e.isEligibleToLead() // a slow server must not cost the others their data
 	replicas := e.countReplicas()
 	for share := range e.cfg.Store.Excess(replicas * shardsPerGroup) {
 		share.Bytes = max(1, share.Bytes/replicas)

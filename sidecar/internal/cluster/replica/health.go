@@ -20,8 +20,6 @@ const (
 	// incidents, before it is put on probation. Together they are shorter than the lease, so a leader
 	// can still transfer its groups.
 	delayBudget = 3 * Tick
-	// sicknessDuration is how long a server counts as sick after it has exceeded its budget.
-	sicknessDuration = 5 * time.Second
 )
 
 // health is what this server has observed of a server, which may be itself. Times are in ms.
@@ -56,11 +54,6 @@ func (e *Engine) healthOf(server uint64) *health {
 // isEligibleToLead reports whether this server is neither draining nor on probation.
 func (e *Engine) isEligibleToLead() bool {
 	return !e.draining && !e.health.probation.IsActive(e.cfg.Clock())
-}
-
-// isFitToLead reports whether this server is neither draining nor sick. It may be on probation.
-func (e *Engine) isFitToLead() bool {
-	return !e.draining && !e.health.probation.WasExtendedWithin(e.cfg.Clock(), sicknessDuration)
 }
 
 // isTrusted reports whether another server is eligible to lead, in its own view and in this server's.

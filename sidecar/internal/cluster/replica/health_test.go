@@ -155,10 +155,13 @@ func TestProbation_UniformlySlowServersKeepTheirGroups(t *testing.T) {
 	}
 }
 
-func TestProbation_DoesNotKeepGroupsOnASickOrDrainingServer(t *testing.T) {
-	for name, inject := range map[string]func(*simNode){
-		"congested": func(node *simNode) { node.linkDelay = 110 },
-		"draining":  func(node *simNode) { node.engine.post(func() { node.engine.draining = true }) },
+func TestProbation_OnlyADrainingLeaderHandsOverToServersOnProbation(t *testing.T) {
+	for name, test := range map[string]struct {
+		inject       func(*simNode)
+		wantRetained int
+	}{
+		"congested": {inject: func(node *simNode) { node.linkDelay = 110 }, wantRetained: Groups},
+		"draining":  {inject: func(node *simNode) { node.engine.post(func() { node.engine.draining = true }) }},
 	} {
 		t.Run(name, func(t *testing.T) {
 			sim := newBalancedSimulation(t, 1)
@@ -169,10 +172,10 @@ func TestProbation_DoesNotKeepGroupsOnASickOrDrainingServer(t *testing.T) {
 			if served := countServedBy(sim.nodes[:1]); served != Groups {
 				t.Fatalf("the only eligible server serves %d of %d groups", served, Groups)
 			}
-			inject(sim.nodes[0])
+			test.inject(sim.nodes[0])
 			sim.advance(3000)
-			if served := countServedBy(sim.nodes[1:]); served != Groups {
-				t.Errorf("the others serve %d of %d groups\n%s", served, Groups, sim.logTail())
+			if retained := countServedBy(sim.nodes[:1]); retained != test.wantRetained || countServedBy(sim.nodes) != Groups {
+				t.Errorf("it serves %d groups, want %d, and the others the rest\n%s", retained, test.wantRetained, sim.logTail())
 			}
 		})
 	}

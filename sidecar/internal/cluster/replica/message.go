@@ -30,7 +30,7 @@ const (
 	flagCatchingUp                                // see Engine.CheckCaughtUp
 	flagAwaitsOperator                            // see group.awaitsOperator
 	flagHasQuarantine                             // see Engine.MarkQuarantined
-	flagUnfit                                     // must not lead: draining or sick; implies flagIneligible
+	flagDraining                                  // is about to stop; implies flagIneligible
 )
 
 // item is a control message, usually about one Raft group. Exactly one pointer is set. An item of a

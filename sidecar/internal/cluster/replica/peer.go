@@ -111,7 +111,7 @@ func (e *Engine) refreshHeader() {
 		}
 	}
 	set(flagIneligible, !e.isEligibleToLead())
-	set(flagUnfit, !e.isFitToLead())
+	set(flagDraining, e.draining)
 	set(flagHasStandaloneData, e.hasStandaloneData())
 	set(flagReceivingSnapshot, e.ticks < e.receivingUntilTick)
 	set(flagCatchingUp, !e.hasCaughtUp)

@@ -68,7 +68,7 @@ func (g *group) isCatchingUp() bool {
 func (g *group) isReliable(id uint64) bool {
 	server := membership.ServerOf(id)
 	return slices.Contains(g.notice.Healthy, id) && g.engine.isAlive(server) &&
-		g.engine.headerOf(server).Flags&(flagUnfit|flagCatchingUp) == 0
+		g.engine.headerOf(server).Flags&(flagDraining|flagCatchingUp) == 0
 }
 
 // CheckSafeToStop returns nil if every group keeps a quorum of healthy voters without this server.

@@ -84,8 +84,8 @@ func (g *group) selectLeader(now int64) uint64 {
 		candidates = slices.Concat(candidates, voters)
 		disqualifying = flagIneligible
 	}
-	if !e.isFitToLead() { // so will one that is on probation
-		disqualifying = flagUnfit
+	if e.draining { // so will one that is on probation
+		disqualifying = flagDraining
 	}
 	mustLeave := isUrgent || !slices.Contains(g.placedServers(), e.id)
 	// To a server with a bad link, all others seem to be at fault, so it must go by what they report.

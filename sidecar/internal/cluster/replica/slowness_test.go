@@ -1,0 +1,150 @@
+package replica
+
+import (
+	"fmt"
+	"testing"
+	"time"
+
+	dto "github.com/prometheus/client_model/go"
+
+	"github.com/coatcheck/coatcheck/sidecar/internal/command"
+	"github.com/coatcheck/coatcheck/tools/dev/check"
+)
+
+// These tests slow all servers down alike, as a busy hypervisor or shared storage does.
+
+// recurringly returns a fault that strikes a server about every 8 s, for between half of maxMillis
+// and all of it.
+func recurringly(maxMillis int64, strike func(node *simNode, ms int64)) func(*simNode) {
+	return func(node *simNode) {
+		sim := node.sim
+		var scheduleNext func()
+		scheduleNext = func() {
+			sim.schedule(2000+sim.random.Int64N(12_000), func() {
+				strike(node, maxMillis/2+sim.random.Int64N(maxMillis/2))
+				scheduleNext()
+			})
+		}
+		scheduleNext()
+	}
+}
+
+func pauseFor(node *simNode, ms int64) { node.pausedUntil = node.sim.now + ms }
+
+func stallDiskFor(node *simNode, ms int64) {
+	node.disk.full = true
+	node.sim.schedule(ms, func() { node.disk.full = false })
+}
+
+var uniformFaults = map[string]struct {
+	inject               func(*simNode)
+	maxElectionsPerGroup float64 // in a minute
+}{
+	"pauses of 0.6 s":    {inject: recurringly(600, pauseFor), maxElectionsPerGroup: 3},
+	"disk stalls of 1 s": {inject: recurringly(1000, stallDiskFor), maxElectionsPerGroup: 3},
+	"fsync takes 300 ms": {inject: func(node *simNode) { node.disk.latency = 300 }, maxElectionsPerGroup: 3},
+	// These outlast the lease and the election timeout, so Raft itself replaces some leaders.
+	"pauses of 1.5 s": {inject: recurringly(1500, pauseFor), maxElectionsPerGroup: 6},
+}
+
+// slowSite is a cluster whose servers all have the same fault, and an agent that serves pages.
+type slowSite struct {
+	*simulation
+	agent             *simNode
+	started, finished int // pages
+	failures          []error
+}
+
+func startSlowSite(t *testing.T, seed uint64, inject func(*simNode)) *slowSite {
+	s := &slowSite{simulation: newBalancedSimulation(t, seed)}
+	s.agent = s.addAgent()
+	s.advance(4000)
+	for _, node := range s.nodes {
+		inject(node)
+	}
+	return s
+}
+
+// servePages starts five pages a second until isDone.
+func (s *slowSite) servePages(isDone func() bool) {
+	for !isDone() {
+		s.started++
+		s.write(s.started, 3)
+		s.advance(200)
+	}
+}
+
+// write sends the remaining writes of a page, one after another. Each needs a quorum.
+func (s *slowSite) write(page, remaining int) {
+	s.agent.sendRequest(setnx(fmt.Append(nil, page, "/", remaining), 1), func(_ command.Result, err error) {
+		switch {
+		case err != nil:
+			s.failures = append(s.failures, err)
+			s.finished++
+		case remaining > 1:
+			s.write(page, remaining-1)
+		default:
+			s.finished++
+		}
+	})
+}
+
+func (s *slowSite) countElections() (total float64) {
+	for _, node := range s.nodes {
+		var metric dto.Metric
+		check.Must(s.t, node.engine.metrics.elections.Write(&metric))
+		total += metric.GetCounter().GetValue()
+	}
+	return total
+}
+
+func TestSlowCluster_KeepsItsLeaders(t *testing.T) {
+	seeds := uint64(5)
+	if testing.Short() {
+		seeds = 1
+	}
+	for name, fault := range uniformFaults {
+		for seed := range seeds {
+			t.Run(fmt.Sprint(name, "/", seed), func(t *testing.T) {
+				s := startSlowSite(t, seed, fault.inject)
+				before, end := s.countElections(), s.now+time.Minute.Milliseconds()
+				s.servePages(func() bool { return s.now >= end })
+				perGroup := (s.countElections() - before) / Groups
+				s.advanceUntil("all pages have finished", func() bool { return s.finished == s.started })
+				t.Logf("%.1f elections per group", perGroup)
+				if perGroup > fault.maxElectionsPerGroup {
+					t.Errorf("%.1f elections per group, want at most %v\n%s", perGroup, fault.maxElectionsPerGroup, s.logTail())
+				}
+				if len(s.failures) > 0 {
+					t.Errorf("%d of %d pages failed, the first with: %v", len(s.failures), s.started, s.failures[0])
+				}
+			})
+		}
+	}
+}
+
+func TestSlowCluster_AllowsARollingRestart(t *testing.T) {
+	for name, fault := range uniformFaults {
+		t.Run(name, func(t *testing.T) {
+			s := startSlowSite(t, 1, fault.inject)
+			serveUntil := func(what string, condition func() bool) {
+				deadline := s.now + 30_000
+				s.servePages(func() bool { return condition() || s.now > deadline })
+				if !condition() {
+					t.Fatalf("timed out waiting until %s\n%s", what, s.logTail())
+				}
+			}
+			allOnProbation := s.now + 20_000
+			s.servePages(func() bool { return s.now >= allOnProbation })
+			for _, node := range s.nodes {
+				e := node.engine
+				serveUntil(node.name+" is safe to stop", func() bool { return e.CheckSafeToStop() == nil })
+				e.post(func() { e.draining = true })
+				serveUntil(node.name+" has drained", func() bool { return e.countTransferable() == 0 })
+				node.kill()
+				node.start()
+				s.advance(StatusDelay.Milliseconds())
+			}
+		})
+	}
+}

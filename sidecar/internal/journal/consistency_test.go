@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"math/rand/v2"
 	"os"
 	"strconv"
 	"strings"
@@ -11,6 +12,7 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 	"github.com/coatcheck/coatcheck/sidecar/internal/fsutil"
 	"github.com/coatcheck/coatcheck/sidecar/internal/fsutil/faultfs"
 	"github.com/coatcheck/coatcheck/sidecar/internal/store"
@@ -336,6 +338,37 @@ func TestEverySec_SnapshotFsyncsDoNotBlockWriters(t *testing.T) {
 		t.Errorf("observed only %d fsyncs", fsyncs)
 	}
 	assertRecovered(t, cfg, "k", strconv.Itoa(fsyncs))
+}
+
+// A key is renamed from a shard that the snapshot has yet to read into one that it has read. The
+// snapshot then has the value under neither name, although it was durable long before.
+func TestSnapshot_KeepsValueRenamedMeanwhileAfterPowerFailure(t *testing.T) {
+	source, target := "a", "b"
+	if command.ShardOfKey([]byte(source)) < command.ShardOfKey([]byte(target)) {
+		source, target = target, source
+	}
+	cfg, disk := newFaultyDisk(t, t.TempDir())
+	s, j := mustOpen(t, cfg)
+	defer crash(j)
+	set(t, s, j, source, "durable")
+	incompressible := make([]byte, 512<<10) // makes the snapshot write before it reads the next shard
+	rand.NewChaCha8([32]byte{}).Read(incompressible)
+	set(t, s, j, target, string(incompressible))
+	tick(j)
+	rename := sync.OnceFunc(func() {
+		s.Apply(&command.Rename{Header: headerFor(source), NewKey: []byte(target)})
+		check.Must(t, j.Commit())
+	})
+	disk.SetHook(func(op faultfs.Op) error {
+		if op.Kind == faultfs.Write && op.Path == reserveName {
+			rename()
+		}
+		return nil
+	})
+	check.Must(t, j.Snapshot())
+	afterPowerFailure := t.TempDir()
+	check.Must(t, disk.Crash(afterPowerFailure, faultfs.LoseAll))
+	assertRecovered(t, Config{Dir: afterPowerFailure}, source, "(none)", target, "durable")
 }
 
 // beforeSyncFile calls a function before its first fsync.

@@ -92,7 +92,7 @@ func assertRecovered(t *testing.T, cfg Config, pairs ...string) {
 	defer crash(j)
 	for i := 0; i < len(pairs); i += 2 {
 		if got := get(s, pairs[i]); got != pairs[i+1] {
-			t.Errorf("after replay, %s = %.99s, want %.99s", pairs[i], got, pairs[i+1])
+			t.Errorf("after replay, %s = %.99q, want %.99q", pairs[i], got, pairs[i+1])
 		}
 	}
 }

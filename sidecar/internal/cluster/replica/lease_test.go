@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"slices"
 	"testing"
 
 	"go.etcd.io/raft/v3"
@@ -37,6 +38,54 @@ func TestLeases_LaterTermDoesNotReleaseVotes(t *testing.T) {
 					state, f.countHits(), term)
 			}
 		})
+	}
+}
+
+// A voter counts its promise in ticks. Here it handles two right after the last heartbeat, an overdue
+// one and the next, so the promise ends as early as it can. A candidate is already waiting for that.
+func TestLeases_EndBeforeEarliestElection(t *testing.T) {
+	sim := newPopulatedSimulation(t, 1, 3)
+	leader, others := sim.leaderOf(0)
+	voter, challenger := others[0], others[1]
+	old, candidate := &leader.engine.groups[0], &challenger.engine.groups[0]
+	sim.blockedLinks[[2]int{leader.index, challenger.index}] = true
+	sim.advance(3 * electionTicks * Tick.Milliseconds())
+	expiry := old.leadership.Load().leaseExpiry.Load
+	before := expiry()
+	sim.advanceUntil("the voter renews the lease", func() bool { return expiry() > before })
+	sim.isolate(leader.index)
+	voter.engine.Tick()
+	voter.engine.Tick()
+	sim.advanceUntil("the challenger holds the lease", func() bool {
+		if candidate.term == old.term && sim.now%10 == 0 {
+			challenger.engine.post(func() {
+				candidate.fail(candidate.raft.Campaign())
+				challenger.engine.scheduleGroup(candidate)
+			})
+		}
+		return candidate.holdsLease()
+	})
+	if old.servesReads(leader) {
+		t.Error("the old leader still serves reads")
+	}
+}
+
+// The leader enters a joint configuration, and from then on reaches only the new voter. The other two
+// have not learned of the commit, so they can elect a successor under the old configuration.
+func TestLeases_NeedOutgoingVoters(t *testing.T) {
+	sim := newPopulatedSimulation(t, 1, 3)
+	added := sim.addNode(3)
+	sim.requestChange(membership.Change{Add: added.name}, func(error) {})
+	old := sim.awaitLeader("enters a joint configuration", func(g *group) bool { return len(g.log.conf.GetVotersOutgoing()) > 0 })
+	leader, others := sim.leaderOf(old.index)
+	sim.isolate(leader.index)
+	sim.blockedLinks[[2]int{leader.index, added.index}] = false
+	sim.blockedLinks[[2]int{added.index, leader.index}] = false
+	sim.advanceUntil("a successor holds the lease", func() bool {
+		return slices.ContainsFunc(others, func(node *simNode) bool { return node.engine.groups[old.index].holdsLease() })
+	})
+	if old.servesReads(leader) {
+		t.Error("the old leader still serves reads")
 	}
 }
 

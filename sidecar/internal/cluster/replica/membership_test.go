@@ -338,6 +338,44 @@ func TestSetReplicas_GrowsAndShrinksSingleServer(t *testing.T) {
 	}
 }
 
+// A leader becomes its group's only voter, and loses power before that commit is on its disk. It
+// returns in the joint configuration, so the removed voters must not have discarded their replicas.
+func TestSetReplicas_SurvivesPowerFailureOfLastVoter(t *testing.T) {
+	sim := newPopulatedSimulation(t, 1, 3)
+	for _, node := range sim.nodes {
+		node.disk.latency = 5
+	}
+	sim.requestChange(membership.Change{Replicas: 1}, func(error) {})
+	g := sim.awaitLeader("is the only voter", func(g *group) bool { return len(replicasOf(g.log.conf)) == 1 })
+	leader := sim.nodeByID(g.replicaID)
+	leader.disk.full = true
+	sim.advance(3 * Tick.Milliseconds())
+	leader.losePower()
+	leader.disk.full = false
+	leader.start()
+	sim.advanceUntil("the group has a leader again", func() bool {
+		successor, _ := sim.leaderOf(g.index)
+		return successor != nil
+	})
+	sim.awaitConvergence()
+	leader.requireKeyCounts("old", 0, probeKeys)
+}
+
+// awaitLeader runs the simulation until the active leader of any group matches, and returns it.
+func (sim *simulation) awaitLeader(what string, matches func(*group) bool) (leader *group) {
+	sim.t.Helper()
+	sim.advanceUntil("a leader "+what, func() bool {
+		for index := range Groups {
+			if node, _ := sim.leaderOf(index); node != nil && matches(&node.engine.groups[index]) {
+				leader = &node.engine.groups[index]
+				return true
+			}
+		}
+		return false
+	})
+	return leader
+}
+
 func TestZones_SurviveLossOfOne(t *testing.T) {
 	for zone := range 3 {
 		sim := newPopulatedSimulation(t, 1, 6, func(sim *simulation) { sim.zones = 3 })

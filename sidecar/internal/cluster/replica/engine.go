@@ -141,7 +141,9 @@ type Engine struct {
 	header        packetHeader // of this server's packets
 	encodedHeader []byte
 	packet        []byte // reusable buffer for the packet being sent
-	sendsBlocked  bool   // hold all packets until the WAL is flushed
+	sendsBlocked  bool   // hold all packets; see blockSends
+	// sendsAwaitNextFlush is set if the flush in progress began before the latest call of blockSends.
+	sendsAwaitNextFlush bool
 
 	awaitingNextFlush []deferredMessage // depend on records that are not being flushed yet
 	awaitingFlush     []deferredMessage // depend on the flush in progress
@@ -307,6 +309,13 @@ type deferredMessage struct {
 	message   envelope
 }
 
+// blockSends holds all packets until the WAL records of the current event are durable. It does not
+// wait for later ones, because a disk that is never idle would silence the server.
+func (e *Engine) blockSends() {
+	e.sendsBlocked = true
+	e.sendsAwaitNextFlush = true
+}
+
 // flushWAL starts a flush if messages are waiting for one, and delivers them when it completes.
 func (e *Engine) flushWAL() {
 	if e.flushing || len(e.awaitingNextFlush) == 0 && !e.sendsBlocked {
@@ -314,6 +323,7 @@ func (e *Engine) flushWAL() {
 	}
 	e.awaitingFlush = e.awaitingNextFlush
 	e.awaitingNextFlush = nil
+	e.sendsAwaitNextFlush = false
 	if e.unflushedBytes > 0 {
 		e.flushBytes = e.unflushedBytes
 		e.unflushedBytes = 0
@@ -333,7 +343,7 @@ func (e *Engine) handleFlushDone() {
 
 // deliverFlushed delivers the messages released by a flush, unless their replica has been closed.
 func (e *Engine) deliverFlushed() {
-	e.sendsBlocked = e.sendsBlocked && e.unflushedBytes > 0 // newer records need another flush
+	e.sendsBlocked = e.sendsAwaitNextFlush
 	for _, d := range e.awaitingFlush {
 		if d.group.raft != nil && d.group.replicaID == d.replicaID {
 			d.group.run(func() { d.group.deliverMessage(d.message) })

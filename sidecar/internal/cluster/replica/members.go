@@ -30,7 +30,9 @@ func (e *Engine) adoptMembership(m membership.Membership) {
 
 func (e *Engine) installMembership(m membership.Membership) {
 	// The first membership must be durable before other servers learn that this one has adopted it.
-	e.sendsBlocked = e.sendsBlocked || !e.members.Exists()
+	if !e.members.Exists() {
+		e.blockSends()
+	}
 	e.setMembership(m)
 	e.appendToWAL(encodeMembership(m, e.founding))
 	e.changedTick = e.ticks
@@ -127,7 +129,7 @@ func (e *Engine) maybeCreateGroups() {
 	}
 	e.founding = false
 	e.appendToWAL(encodeMembership(e.members, e.founding))
-	e.sendsBlocked = true // the groups must be durable before other servers learn of them
+	e.blockSends() // the groups must be durable before other servers learn of them
 }
 
 func (e *Engine) planBootstrap(names []string) (m membership.Membership, founder uint64, err error) {

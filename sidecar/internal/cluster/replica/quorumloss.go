@@ -139,7 +139,7 @@ func (g *group) refound() {
 	}
 	g.reports = nil
 	e.metrics.forcedRecoveries.Inc()
-	e.sendsBlocked = true // the replica must be durable before other servers learn of it
+	e.blockSends() // the replica must be durable before other servers learn of it
 	g.foundReplica(first)
 }
 

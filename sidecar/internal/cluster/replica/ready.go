@@ -151,7 +151,9 @@ func (g *group) handleStorageAppend(m *pb.Message) {
 		// A committed configuration change must be durable before any packet is sent. A server that
 		// lost it in a crash could win an election with the votes of removed voters, or with its
 		// own vote alone.
-		g.engine.sendsBlocked = g.engine.sendsBlocked || confChanged
+		if confChanged {
+			g.engine.blockSends()
+		}
 		g.handleCommit(m.GetCommit())
 	}
 	for _, response := range m.GetResponses() {

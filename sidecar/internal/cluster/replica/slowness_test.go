@@ -2,6 +2,7 @@ package replica
 
 import (
 	"fmt"
+	"slices"
 	"testing"
 	"time"
 
@@ -146,5 +147,25 @@ func TestSlowCluster_AllowsARollingRestart(t *testing.T) {
 				s.advance(StatusDelay.Milliseconds())
 			}
 		})
+	}
+}
+
+// The first server commits alone until it has added the others, so its disk is never idle.
+func TestSlowCluster_FinishesItsBootstrapUnderLoad(t *testing.T) {
+	s := &slowSite{simulation: newSimulation(t, 1, 3, withoutBootstrap)}
+	for _, node := range s.nodes {
+		node.disk.latency = 300
+	}
+	s.advance(1000)
+	check.Must(t, s.bootstrap(s.nodes...))
+	s.agent = s.nodes[0]
+	isReplicated := func() bool {
+		return !slices.ContainsFunc(s.nodes, func(node *simNode) bool { return node.engine.CheckSafeToStop() != nil }) &&
+			s.nodes[0].engine.countGroups(func(g *group) bool { return len(g.notice.Config.Voters) == 3 }) == Groups
+	}
+	deadline := s.now + 30_000
+	s.servePages(func() bool { return isReplicated() || s.now > deadline })
+	if !isReplicated() {
+		t.Errorf("the groups are not replicated after 30 s\n%s", s.logTail())
 	}
 }

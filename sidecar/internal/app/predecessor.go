@@ -75,8 +75,8 @@ func listBoundSockets() (map[string][]boundSocket, error) {
 	if err != nil {
 		return nil, err
 	}
-	tcp4, tcp4Err := proc.NetTCP()
-	tcp6, tcp6Err := proc.NetTCP6()
+	tcp4, tcp4Err := proc.NetTCP()  //nolint:staticcheck // the suggested netlink is blocked by the unit's sandbox
+	tcp6, tcp6Err := proc.NetTCP6() //nolint:staticcheck // likewise
 	udp4, udp4Err := proc.NetUDP()
 	udp6, udp6Err := proc.NetUDP6()
 	for _, err := range []error{tcp4Err, tcp6Err, udp4Err, udp6Err} {

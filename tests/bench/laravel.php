@@ -15,6 +15,7 @@ declare(strict_types=1);
 use Coatcheck\Laravel\CoatcheckServiceProvider;
 use Illuminate\Cache\CacheServiceProvider;
 use Illuminate\Config\Repository as Config;
+use Illuminate\Console\Application as Artisan;
 use Illuminate\Encryption\EncryptionServiceProvider;
 use Illuminate\Foundation\Application;
 use Illuminate\Foundation\Bootstrap\BootProviders;
@@ -88,7 +89,9 @@ for ($i = 1; hrtime(true) < $deadline || $latencies === []; $i++) {
         $latencies[] = hrtime(true) - $start;
         $mismatches += $count === $i ? 0 : 1;
     }
-    gc_collect_cycles(); // php-fpm frees the application outside the request
+    // php-fpm frees the application outside the request.
+    Artisan::forgetBootstrappers();
+    gc_collect_cycles();
 }
 
 echo json_encode(['latencies_ns' => $latencies, 'mismatches' => $mismatches], JSON_THROW_ON_ERROR);

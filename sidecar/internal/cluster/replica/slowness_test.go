@@ -37,15 +37,11 @@ func stallDiskFor(node *simNode, ms int64) {
 	node.sim.schedule(ms, func() { node.disk.full = false })
 }
 
-var uniformFaults = map[string]struct {
-	inject               func(*simNode)
-	maxElectionsPerGroup float64 // in a minute
-}{
-	"pauses of 0.6 s":    {inject: recurringly(600, pauseFor), maxElectionsPerGroup: 3},
-	"disk stalls of 1 s": {inject: recurringly(1000, stallDiskFor), maxElectionsPerGroup: 3},
-	"fsync takes 300 ms": {inject: func(node *simNode) { node.disk.latency = 300 }, maxElectionsPerGroup: 3},
-	// These outlast the lease and the election timeout, so Raft itself replaces some leaders.
-	"pauses of 1.5 s": {inject: recurringly(1500, pauseFor), maxElectionsPerGroup: 6},
+// uniformFaults end before a follower campaigns, so no leader has to change.
+var uniformFaults = map[string]func(*simNode){
+	"pauses of 0.6 s":    recurringly(600, pauseFor),
+	"disk stalls of 1 s": recurringly(1000, stallDiskFor),
+	"fsync takes 300 ms": func(node *simNode) { node.disk.latency = 300 },
 }
 
 // slowSite is a cluster whose servers all have the same fault, and an agent that serves pages.
@@ -99,35 +95,57 @@ func (s *slowSite) countElections() (total float64) {
 	return total
 }
 
+// serveForAMinute returns the number of elections per group. No page may fail.
+func (s *slowSite) serveForAMinute() (electionsPerGroup float64) {
+	before, end := s.countElections(), s.now+time.Minute.Milliseconds()
+	s.servePages(func() bool { return s.now >= end })
+	electionsPerGroup = (s.countElections() - before) / Groups
+	s.advanceUntil("all pages have finished", func() bool { return s.finished == s.started })
+	if len(s.failures) > 0 {
+		s.t.Errorf("%d of %d pages failed, the first with: %v", len(s.failures), s.started, s.failures[0])
+	}
+	return electionsPerGroup
+}
+
 func TestSlowCluster_KeepsItsLeaders(t *testing.T) {
+	const maxElectionsPerGroup = 3
 	seeds := uint64(5)
 	if testing.Short() {
 		seeds = 1
 	}
-	for name, fault := range uniformFaults {
+	for name, inject := range uniformFaults {
 		for seed := range seeds {
 			t.Run(fmt.Sprint(name, "/", seed), func(t *testing.T) {
-				s := startSlowSite(t, seed, fault.inject)
-				before, end := s.countElections(), s.now+time.Minute.Milliseconds()
-				s.servePages(func() bool { return s.now >= end })
-				perGroup := (s.countElections() - before) / Groups
-				s.advanceUntil("all pages have finished", func() bool { return s.finished == s.started })
-				t.Logf("%.1f elections per group", perGroup)
-				if perGroup > fault.maxElectionsPerGroup {
-					t.Errorf("%.1f elections per group, want at most %v\n%s", perGroup, fault.maxElectionsPerGroup, s.logTail())
-				}
-				if len(s.failures) > 0 {
-					t.Errorf("%d of %d pages failed, the first with: %v", len(s.failures), s.started, s.failures[0])
+				s := startSlowSite(t, seed, inject)
+				if elections := s.serveForAMinute(); elections > maxElectionsPerGroup {
+					t.Errorf("%.1f elections per group, want at most %d\n%s", elections, maxElectionsPerGroup, s.logTail())
 				}
 			})
 		}
 	}
 }
 
+// Some of these pauses outlast the election timeout, so Raft itself replaces leaders. How often
+// depends on which servers they strike: single runs range from 1 to 9 elections per group, around a
+// mean of 4. Passing leadership among slow servers raises that mean to 11.
+func TestSlowCluster_RarelyChangesLeadersUnderLongPauses(t *testing.T) {
+	check.Slow(t)
+	const seeds, maxMeanElectionsPerGroup = 10, 7
+	total := 0.0
+	for seed := range uint64(seeds) {
+		t.Run(fmt.Sprint(seed), func(t *testing.T) {
+			total += startSlowSite(t, seed, recurringly(1500, pauseFor)).serveForAMinute()
+		})
+	}
+	if mean := total / seeds; mean > maxMeanElectionsPerGroup {
+		t.Errorf("%.1f elections per group on average, want at most %d", mean, maxMeanElectionsPerGroup)
+	}
+}
+
 func TestSlowCluster_AllowsARollingRestart(t *testing.T) {
-	for name, fault := range uniformFaults {
+	for name, inject := range uniformFaults {
 		t.Run(name, func(t *testing.T) {
-			s := startSlowSite(t, 1, fault.inject)
+			s := startSlowSite(t, 1, inject)
 			serveUntil := func(what string, condition func() bool) {
 				deadline := s.now + 30_000
 				s.servePages(func() bool { return condition() || s.now > deadline })

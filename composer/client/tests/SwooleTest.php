@@ -60,6 +60,7 @@ final class SwooleTest extends TestCase
         yield 'endRequest() spares running coroutines' => ['end request', [['running']]];
         yield 'locks pass in and out of coroutines' => ['handover', [['inner'], []]];
         yield 'a wait that cannot yield to the holder is rejected' => ['without hooks', ['accepted', 'would_block']];
+        yield 'so is a read that waits for its turn' => ['reader without hooks', ['accepted', 'would_block']];
         yield 'the sleep hook is enough for waits' => ['sleep hook', [true, true, true]];
         yield 'endRequest() outside a coroutine spares running ones' => ['end request outside', [['running']]];
         yield 'a wait leaves signals to the running coroutine' => ['signals', ['granted', 'interrupted']];

@@ -193,7 +193,8 @@ final class ConnectionPool
             return;
         }
         foreach ($requests as [$method, $params]) {
-            $waitsForLock = isset($params['token']) && Methods::requestedWaitSeconds($method, $params) > 0;
+            $isQueued = isset($params['token']) || ($params['read_only'] ?? false) === true;
+            $waitsForLock = $isQueued && Methods::requestedWaitSeconds($method, $params) > 0;
             if ($waitsForLock && $this->isHeldByAnotherCoroutine(new BoundLock($params))) {
                 throw ExceptionFactory::create(
                     UnavailableException::class,

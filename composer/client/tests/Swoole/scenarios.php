@@ -145,6 +145,17 @@ echo json_encode(match ($scenario) {
         return $reasonOf(static fn () => $lock->run(static fn () => Co::sleep(0.001)));
     }, hooks: 0),
 
+    'reader without hooks' => $concurrently(2, static function (int $index) use ($client, $reasonOf): string {
+        return $reasonOf(static function () use ($client, $index): void {
+            if ($index === 0) {
+                $client->openSession('session', 'token');
+                Co::sleep(0.001);
+            } else {
+                $client->openSession('session', waitSeconds: 1, readOnly: true);
+            }
+        });
+    }, hooks: 0),
+
     'sleep hook' => $concurrently(3, static function (int $index) use ($client): bool {
         $client->acquireLock('lock', "token$index", 60, 5);
         Co::sleep(0.001);

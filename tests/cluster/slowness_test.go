@@ -68,12 +68,7 @@ func (cl *cluster) stallRepeatedly(strike stall, maxLength time.Duration) (spare
 	}
 }
 
-func (cl *cluster) countElections() (total float64) {
-	for _, n := range cl.servers {
-		total += n.Metric("coatcheck_cluster_elections_total")
-	}
-	return total
-}
+func (cl *cluster) countElections() float64 { return cl.sumMetric("coatcheck_cluster_elections_total") }
 
 // awaitSafeToStop runs the command of the rolling upgrade in docs/guides/cluster.md.
 func (n *node) awaitSafeToStop() {

@@ -17,10 +17,15 @@
     }
     $plugins = defined('WP_PLUGIN_DIR') ? WP_PLUGIN_DIR : WP_CONTENT_DIR . '/plugins';
     $directory = defined('COATCHECK_WORDPRESS_DIR') ? COATCHECK_WORDPRESS_DIR : $plugins . '/coatcheck';
+    $logError = static function ($message) {
+        if (function_exists('error_log')) {
+            error_log($message);
+        }
+    };
     if (PHP_VERSION_ID < 80100) {
-        error_log('coatcheck: PHP 8.1 or later is required; falling back to the core object cache');
+        $logError('coatcheck: PHP 8.1 or later is required; falling back to the core object cache');
     } elseif (!is_file($directory . '/autoload.php') || !require $directory . '/autoload.php') {
-        error_log("coatcheck: plugin or coatcheck/client not found in $directory; falling back to the core "
+        $logError("coatcheck: plugin or coatcheck/client not found in $directory; falling back to the core "
             . 'object cache. After restoring it, run: wp coatcheck flush');
     } elseif (Coatcheck\WordPress\Installation::shouldLoadCache()) {
         require_once $directory . '/functions.php';

@@ -5,6 +5,7 @@ declare(strict_types=1);
 namespace Coatcheck\WordPress;
 
 use Coatcheck\Client\Bucket;
+use Coatcheck\Client\Process;
 use Coatcheck\Client\Transport\TransportInterface;
 use Coatcheck\ConnectionException;
 use Coatcheck\Exception as CoatcheckException;
@@ -142,7 +143,7 @@ final class Connection
     {
         if (!$this->hasLogged) {
             $this->hasLogged = true;
-            error_log(str_starts_with($message, 'coatcheck') ? $message : "coatcheck: $message");
+            Process::logError(str_starts_with($message, 'coatcheck') ? $message : "coatcheck: $message");
         }
     }
 

@@ -4,6 +4,8 @@ declare(strict_types=1);
 
 namespace Coatcheck\WordPress;
 
+use Coatcheck\Client\Process;
+
 /**
  * Ends a request that cannot use the object cache, as WordPress does without its database.
  */
@@ -23,7 +25,7 @@ final class ErrorPage
         if (function_exists('wp_die')) {
             $isCli = PHP_SAPI === 'cli';
             if (!$isCli) {
-                error_log($details);
+                Process::logError($details);
             }
             $isVerbose = $isCli || (defined('WP_DEBUG') && constant('WP_DEBUG'));
             $text = $isVerbose ? $details : 'The cause is in the PHP error log. ' . self::ADVICE;

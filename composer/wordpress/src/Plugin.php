@@ -4,6 +4,7 @@ declare(strict_types=1);
 
 namespace Coatcheck\WordPress;
 
+use Coatcheck\Client\Process;
 use Coatcheck\WordPress\Admin\SettingsPage;
 use Coatcheck\WordPress\Cli\CoatcheckCommand;
 
@@ -27,7 +28,7 @@ final class Plugin
             if ((!is_multisite() || $isNetworkWide) && in_array($installation->state(), ['enabled', 'outdated'], true)) {
                 [$succeeded, $message] = $installation->run('disable');
                 if (!$succeeded) {
-                    error_log("coatcheck: $message");
+                    Process::logError("coatcheck: $message");
                 }
             }
         });

@@ -73,6 +73,16 @@ final class DropInTest extends CacheTestCase
         self::assertStringContainsString('wp coatcheck flush', $log);
     }
 
+    public function testFallsBackWithoutErrorLogFunction(): void
+    {
+        $this->dropIn->install();
+        $this->socket = "$this->contentDir/missing.sock";
+        $graceful = ['COATCHECK_GRACEFUL' => true];
+        self::assertSame([false, false], $this->runScenario('get', constants: $graceful, disabledFunctions: 'error_log'));
+        unlink("$this->contentDir/plugins/coatcheck");
+        self::assertFalse($this->runScenario('uses-drop-in', disabledFunctions: 'error_log'));
+    }
+
     public function testSupportsDefaultConstructionAndPropertyReset(): void
     {
         $this->dropIn->install();
@@ -140,14 +150,17 @@ final class DropInTest extends CacheTestCase
     }
 
     /** @param array<string, mixed> $constants wp-config.php constants */
-    private function runScenario(string $scenario, ?string &$log = null, array $constants = []): mixed
+    private function runScenario(string $scenario, ?string &$log = null, array $constants = [], string $disabledFunctions = ''): mixed
     {
         $wordpress = getenv('COATCHECK_TEST_WORDPRESS') ?: '/usr/share/wordpress';
         if (!is_file("$wordpress/wp-includes/cache.php") && getenv('CI') === false) {
             self::markTestSkipped('WordPress is not installed: run tools/dev/install.sh test');
         }
         $process = proc_open(
-            [PHP_BINARY, '-d', 'error_log=', __DIR__ . '/Fixtures/site.php', $this->contentDir, $scenario],
+            [
+                PHP_BINARY, '-d', 'error_log=', '-d', "disable_functions=$disabledFunctions",
+                __DIR__ . '/Fixtures/site.php', $this->contentDir, $scenario,
+            ],
             [['file', '/dev/null', 'r'], ['pipe', 'w'], ['pipe', 'w']],
             $pipes,
             null,

@@ -10,7 +10,7 @@ TEST =
 export PATH := $(CURDIR)/bin/toolchain:$(PATH)
 
 .DEFAULT_GOAL := help
-.PHONY: help run test lint fmt bench build ext deb composer-archives release clean
+.PHONY: help run test test-all lint fmt bench build ext deb composer-archives release clean
 
 help: ## List the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-17s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -22,6 +22,9 @@ run: ## Build and serve the demo on http://127.0.0.1:8131
 
 test: ## Install dependencies, build, and run the quick tests, or those in SUITE=name (SUITE=list)
 	tools/ci/test.sh --prepare $(SUITE)
+
+test-all: ## Run every suite that has not passed on this code yet, and print a table (needs root; takes hours)
+	tools/ci/test-all.sh $(SUITE)
 
 build: ## Build the static binary bin/coatcheck
 	CGO_ENABLED=0 $(GO) build -trimpath -buildvcs=false -ldflags '-s -w' -o bin/coatcheck ./sidecar/cmd/coatcheck

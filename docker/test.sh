@@ -28,6 +28,7 @@ die() {
 
 skip() {
     log "skipped: $1"
+    printf '%s\n' "$1" >>"${COATCHECK_TEST_SKIPS:-/dev/null}"
     exit 77
 }
 

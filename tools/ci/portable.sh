@@ -93,7 +93,7 @@ run_musl() {
 (($# > 0)) || set -- "${STEPS[@]}"
 for step; do
     declare -F "run_$step" >/dev/null || {
-        printf 'portable.sh: unknown step: %s (available: quick %s)\n' "$step" "${STEPS[*]}" >&2
+        printf 'portable.sh: unknown step: %s (available: %s)\n' "$step" "${STEPS[*]}" >&2
         exit 2
     }
     printf '=== %s\n' "$step"

@@ -43,7 +43,8 @@ kubernetes     kubernetes       the Helm chart (needs root)
 docker         -                the images and both Compose files (needs root)
 fuzz           test             all fuzz targets, with generated inputs
 chaos          test             power failures, 200 crashes, 5,000 PHP faults, full-size floods and 5 million bots (needs root)
-chaos-cluster  test,alerts      faults in simulated and real clusters; CLUSTER_SEED replays one (needs root; 1 hour)
+chaos-cluster  test,alerts      long faults in real clusters; CLUSTER_SEED replays one (needs root)
+seeds          -                2,000 histories of faults in the simulated cluster
 '
 
 # The regular suites, the slowest first.
@@ -172,14 +173,14 @@ run_chaos() {
     CHAOS_ROUNDS=5000 go_test -count=1 -v -run Chaos_KilledAndPausedWorkers ./tests/node/php
     BOT_FLOOD=1 go_test -count=1 -v -run Bots ./tests/node/overload
 }
-run_chaos-cluster() {
+run_chaos-cluster() { CLUSTER_LONG=1 COATCHECK_TEST_LONG=1 go_test -timeout 1h -count=1 -v ./tests/cluster; }
+run_seeds() {
     local replica=./sidecar/internal/cluster/replica
     COATCHECK_TEST_LONG=1 GOGC=400 go_test -run DetectsInjectedBugs "$replica"
     GOGC=400 go_test -timeout 1h -run WipedServer "$replica" -seeds 300 -pace 10
     # A simulation owns its process's random source, so the 2,000 seeds are divided among processes.
     seq 1000 100 2900 | GOGC=400 xargs -P "$(nproc)" -I FIRST \
         go test -timeout 1h -run PreservesAcknowledgedWrites "$replica" -seed FIRST -seeds 100 -pace 10
-    CLUSTER_LONG=1 COATCHECK_TEST_LONG=1 go_test -timeout 1h -count=1 -v ./tests/cluster
 }
 
 # run_suite SUITE runs every step of the suite, and fails if any of them did.

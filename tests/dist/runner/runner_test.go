@@ -1,4 +1,4 @@
-// Package runner tests tools/ci/test.sh on a small checkout whose tests fail on purpose.
+// Package runner tests tools/ci/test.sh and test-all.sh on small checkouts whose tests fail on purpose.
 package runner
 
 import (
@@ -45,14 +45,27 @@ func TestWorks(t *testing.T) {
 }
 `
 
+func readScript(t *testing.T, name string) string {
+	t.Helper()
+	script, err := os.ReadFile("../../../tools/ci/" + name)
+	check.Must(t, err)
+	return string(script)
+}
+
+func writeFiles(t *testing.T, dir string, files map[string]string) {
+	t.Helper()
+	for name, content := range files {
+		check.Must(t, os.MkdirAll(filepath.Dir(filepath.Join(dir, name)), 0o755))
+		check.Must(t, os.WriteFile(filepath.Join(dir, name), []byte(content), 0o755))
+	}
+}
+
 func newCheckout(t *testing.T) string {
 	t.Helper()
-	script, err := os.ReadFile("../../../tools/ci/test.sh")
-	check.Must(t, err)
 	dir := t.TempDir()
-	for name, content := range map[string]string{
+	writeFiles(t, dir, map[string]string{
 		"go.mod":                        "module example\n",
-		"tools/ci/test.sh":              string(script),
+		"tools/ci/test.sh":              readScript(t, "test.sh"),
 		"tools/ci/fuzz.sh":              "#!/bin/sh\n",
 		"tools/ci/portable.sh":          "#!/bin/sh\nexit 1\n",
 		"tests/cluster/cluster_test.go": clusterTests,
@@ -62,18 +75,15 @@ func newCheckout(t *testing.T) string {
 		"docker/test.sh": "#!/bin/sh\nkill -9 $(awk '/^PPid/ { print $2 }' /proc/$PPID/status)\n",
 		// The line is as run-tests.php prints it.
 		"phpext-shim/test.sh": "#!/bin/sh\necho 'FAIL A title [/tmp/tmp.x/kv_errors.phpt] '\n",
-	} {
-		check.Must(t, os.MkdirAll(filepath.Dir(filepath.Join(dir, name)), 0o755))
-		check.Must(t, os.WriteFile(filepath.Join(dir, name), []byte(content), 0o755))
-	}
+	})
 	return dir
 }
 
-// run runs a line of sh in a new checkout, and returns its output and exit status.
-func run(t *testing.T, line string) (output string, status int) {
+// run runs a line of sh in a directory, and returns its output and exit status.
+func run(t *testing.T, dir, line string) (output string, status int) {
 	t.Helper()
 	cmd := exec.Command("sh", "-c", line)
-	cmd.Dir = newCheckout(t)
+	cmd.Dir = dir
 	cmd.Env = append(os.Environ(), "TEST=", "CI=")
 	out, err := cmd.CombinedOutput()
 	if cmd.ProcessState == nil {
@@ -96,7 +106,7 @@ func TestSummary_NamesEachFailure(t *testing.T) {
 		"TEST=TestLong tools/ci/test.sh cluster":      {"0 passed, 1 failed", []string{"cluster"}}, // nothing ran
 		"TEST=TestLong tools/ci/test.sh full/cluster": {"0 passed, 1 failed", []string{"full/cluster TEST=TestLong", "full/cluster"}},
 	} {
-		output, status := run(t, line)
+		output, status := run(t, newCheckout(t), line)
 		if !strings.HasSuffix(output, "suites: "+want.counts+", 0 skipped\n") || (status == 0) != (want.repeats == nil) {
 			t.Errorf("%s: exit status %d, want %s:\n%s", line, status, want.counts, output)
 		}
@@ -113,7 +123,7 @@ func TestSummary_NamesEachFailure(t *testing.T) {
 
 func TestProgress_AppearsOnTerminal(t *testing.T) {
 	script := check.RequireProgram(t, "script")
-	output, status := run(t, "TYPESCRIPT=$PWD/screen timeout 120 "+script+" -qefc 'tools/ci/test.sh dist fuzz' screen")
+	output, status := run(t, newCheckout(t), "TYPESCRIPT=$PWD/screen timeout 120 "+script+" -qefc 'tools/ci/test.sh dist fuzz' screen")
 	if status != 0 || !regexp.MustCompile(`\[\d+:\d\d\] 0 of 2 suites finished; running: dist`).MatchString(output) {
 		t.Errorf("exit status %d:\n%s", status, output)
 	}

@@ -46,7 +46,7 @@ func IsExhaustive() bool { return os.Getenv("COATCHECK_TEST_LONG") != "" }
 func Exhaustive(t testing.TB) {
 	t.Helper()
 	if !IsExhaustive() {
-		t.Skip("takes minutes: run make test SUITE='chaos chaos-cluster'")
+		t.Skip("takes minutes: run make test SUITE='chaos chaos-cluster seeds'")
 	}
 }
 

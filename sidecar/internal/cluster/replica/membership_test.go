@@ -387,7 +387,7 @@ func TestZones_SurviveLossOfOne(t *testing.T) {
 	}
 }
 
-// The server is wiped once per seed, so -seeds exceeds any one-byte counter in "make test SUITE=chaos-cluster".
+// The server is wiped once per seed, so -seeds exceeds any one-byte counter in "make test SUITE=seeds".
 func TestWipedServer_RecoversAnyNumberOfTimes(t *testing.T) {
 	sim := newPopulatedSimulation(t, 1, 3)
 	node := sim.nodes[0]

@@ -1,0 +1,149 @@
+#!/usr/bin/env bash
+# Runs everything that a release must pass, continues after failures, and prints a table of the
+# results. Used by `make test-all`.
+#
+#   tools/ci/test-all.sh             runs each step that has not passed on this product code yet
+#   tools/ci/test-all.sh STEP...     runs these steps, even if they have passed
+#   tools/ci/test-all.sh table       prints the table
+#
+# Results and logs are kept in bin/results, so an interrupted run resumes with the step that it was in.
+# The exit status is 0 only if every step has passed.
+set -euo pipefail
+cd "$(dirname "$0")/../.."
+PATH=$PWD/bin/toolchain:$PATH # see the Makefile
+
+readonly RESULTS=bin/results
+
+# Each step, and the components that it runs. Those most likely to find a defect come first. All but
+# lint and clean-root are suites of test.sh; `memory` is left out because `all-memory` includes it.
+readonly STEP_TABLE='
+lint           repository
+race           daemon
+agents         daemon extension packages
+deb            daemon extension packages packaging
+release        daemon extension packages packaging
+matrix         daemon extension packages
+seeds          replication
+chaos-cluster  daemon extension
+chaos          daemon extension
+soak           daemon extension packages
+full           daemon extension packages packaging
+all-memory     daemon extension
+fuzz           daemon extension
+browser        daemon extension packaging
+apps           daemon extension packages
+portable       daemon extension packages
+kubernetes     daemon packaging
+docker         daemon extension packaging
+fresh          daemon extension packages packaging
+clean-root     daemon extension packages packaging
+'
+
+die() {
+    printf 'test-all: %s\n' "$1" >&2
+    exit 2
+}
+
+list_steps() { awk 'NF { print $1 }' <<<"$STEP_TABLE"; }
+
+list_components() { awk -v step="$1" '$1 == step { for (i = 2; i <= NF; i++) print $i }' <<<"$STEP_TABLE"; }
+
+# list_paths COMPONENT prints its files as Git pathspecs.
+list_paths() {
+    case $1 in
+        daemon) printf '%s\n' sidecar go.mod go.sum ;;
+        extension) echo phpext-shim ;;
+        packages) echo composer ;;
+        packaging) printf '%s\n' docker tools/packaging tools/demo ;;
+        replication)
+            printf '%s\n' go.mod go.sum
+            # The packages that the simulation imports or, without Go, all of them.
+            go list -deps -test -f '{{if and .Module .Module.Main}}:(glob){{.Dir}}/*.go{{end}}' \
+                ./sidecar/internal/cluster/replica || echo sidecar
+            ;;
+    esac
+}
+
+# has_changed STEP COMMIT succeeds if the code that the step runs has changed since the commit. Tests
+# and documentation do not count, except for lint, which reads every file.
+has_changed() {
+    local component
+    local -a paths=()
+    if [[ $(list_components "$1") != repository ]]; then
+        mapfile -t paths < <(for component in $(list_components "$1"); do list_paths "$component"; done)
+        paths+=(':!*_test.go' ':!*/tests/*' ':!*/testdata/*' ':!*.md')
+    fi
+    ! git diff --quiet "$2" -- "${paths[@]}" 2>/dev/null
+}
+
+# print_row STEP prints the step's commit, duration and result.
+print_row() {
+    local commit=- seconds=0 result='not run'
+    [[ ! -f $RESULTS/$1 ]] || read -r commit seconds result <"$RESULTS/$1"
+    if [[ $result == passed ]] && has_changed "$1" "$commit"; then
+        result='outdated: passed, but its code has changed since'
+    fi
+    printf '%-14s %-9s %5d s  %s\n' "$1" "$commit" "$seconds" "$result"
+}
+
+has_passed() { [[ $(print_row "$1") == *' s  passed' ]]; }
+
+# print_table fails unless every step has passed.
+print_table() {
+    local step steps=0 passed=0
+    printf '\n%-14s %-9s %7s  %s\n' step commit time result
+    for step in $(list_steps); do
+        print_row "$step"
+        steps=$((steps + 1))
+        ! has_passed "$step" || passed=$((passed + 1))
+    done
+    printf '\n%d of %d steps have passed on the code of %s. The logs are in %s.\n' \
+        "$passed" "$steps" "$(git rev-parse --short=8 HEAD)" "$RESULTS"
+    ((passed == steps))
+}
+
+# Without CI, a suite lists its missing prerequisites instead of failing.
+execute_step() {
+    case $1 in
+        lint) make lint ;;
+        clean-root) COATCHECK_TEST_SUITE=full tests/dist/fresh/run.sh --root bookworm ;;
+        *) CI='' make test SUITE="$1" ;;
+    esac
+}
+
+# list_skip_reasons LOG prints the reasons from the summary of test.sh.
+list_skip_reasons() { sed -n '/^Skipped for lack of a prerequisite:$/,/^$/ s/^ *[0-9]\+ //p' "$1"; }
+
+run_step() {
+    local step=$1 log=$RESULTS/$1.log start=$SECONDS commit reasons result=passed
+    [[ -z $(git status --porcelain) ]] || die 'results belong to a commit: commit or remove your changes first'
+    commit=$(git rev-parse --short=8 HEAD)
+    printf '=== %s: running; the log is %s\n' "$step" "$log"
+    echo "$commit 0 interrupted" >"$RESULTS/$step"
+    # In a subshell, so that the table of an interrupted run does not go to the log.
+    (execute_step "$step") >"$log" 2>&1 </dev/null || result=FAILED
+    # The unprivileged user of `fresh` is expected to skip the tests that need root.
+    if [[ $result == passed && $step != fresh ]]; then
+        reasons=$(list_skip_reasons "$log" | paste -s -d ';' -)
+        [[ -z $reasons ]] || result="not run: $reasons"
+    fi
+    echo "$commit $((SECONDS - start)) $result" >"$RESULTS/$step"
+    print_row "$step"
+}
+
+if [[ $* == table ]]; then
+    print_table
+    exit
+fi
+for step; do
+    [[ -n $(list_components "$step") ]] || die "unknown step: $step (available: $(list_steps | xargs))"
+done
+
+mkdir -p "$RESULTS"
+trap 'print_table || true; exit 130' INT TERM
+if (($# > 0)); then
+    for step; do run_step "$step"; done
+else
+    for step in $(list_steps); do has_passed "$step" || run_step "$step"; done
+fi
+print_table

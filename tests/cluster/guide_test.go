@@ -13,10 +13,10 @@ import (
 	"github.com/coatcheck/coatcheck/tools/dev/check"
 )
 
-// guideBlocks returns the fenced code blocks of a section of the cluster guide.
-func guideBlocks(t *testing.T, heading string, want int) (blocks []string) {
+// guideBlocks returns the fenced code blocks of a section of a page in docs/guides.
+func guideBlocks(t *testing.T, page, heading string, want int) (blocks []string) {
 	t.Helper()
-	guide, err := os.ReadFile(filepath.Join(harness.Root, "docs/guides/cluster.md"))
+	guide, err := os.ReadFile(filepath.Join(harness.Root, "docs/guides", page))
 	harness.Must(t, err)
 	_, section, _ := strings.Cut(string(guide), "\n## "+heading+"\n")
 	section, _, _ = strings.Cut(section, "\n## ")
@@ -24,7 +24,7 @@ func guideBlocks(t *testing.T, heading string, want int) (blocks []string) {
 		blocks = append(blocks, match[1])
 	}
 	if len(blocks) != want {
-		t.Fatalf("section %q has %d code blocks, want %d", heading, len(blocks), want)
+		t.Fatalf("section %q of %s has %d code blocks, want %d", heading, page, len(blocks), want)
 	}
 	return blocks
 }
@@ -97,7 +97,7 @@ func TestGuide_SetsUpClusterAndCertificatesOnPackagedConfiguration(t *testing.T)
 	}
 	first, agent := hosts[0], hosts[3]
 
-	steps := guideBlocks(t, "Three servers", 4)
+	steps := guideBlocks(t, "cluster.md", "Three servers", 4)
 	first.follow(steps[0])
 	for i, h := range hosts[:3] {
 		h.copyFrom(first, "cluster.secret")
@@ -112,10 +112,10 @@ func TestGuide_SetsUpClusterAndCertificatesOnPackagedConfiguration(t *testing.T)
 		t.Errorf("the health check returned %q", got)
 	}
 	agent.copyFrom(first, "cluster.secret")
-	agent.follow(guideBlocks(t, "Servers plus agents", 1)[0])
+	agent.follow(guideBlocks(t, "cluster.md", "Servers plus agents", 1)[0])
 	agent.callWithRetry("kv.set", "key", "k", "value", "v")
 
-	steps = guideBlocks(t, "Certificates", 4)
+	steps = guideBlocks(t, "cluster-credentials.md", "Certificates", 4)
 	first.follow(steps[0])
 	for _, h := range hosts {
 		first.follow(strings.ReplaceAll(steps[1], "web1", h.name))

@@ -63,7 +63,7 @@ func TestDiskFull_ServesReadsAndRecovers(t *testing.T) {
 	d := newDaemon(t, filepath.Join(disk, "data"), unlimitedMemory+harness.SocketGroupSetting())
 	d.Start()
 	pool := harness.StartPool(t, d.Dir, harness.PoolConfig{Ini: d.SessionIni()})
-	for _, id := range []string{"stays", "leaves"} {
+	for _, id := range []string{"stays", "leaves", "moves", "copies"} {
 		pool.Get(id, "count.php").MustBeOK(t)
 	}
 
@@ -131,6 +131,8 @@ func TestDiskFull_ServesReadsAndRecovers(t *testing.T) {
 	pool.Get("leaves", "destroy.php").MustWarn(t, "outcome unknown after attempting to destroy session 5681046bfe5f1461",
 		"no space left on device")
 	pool.Get("leaves", "count.php").MustWarn(t, "failed to write")
+	pool.Get("moves", "steps.php", "do=move").MustWarn(t, "outcome unknown after attempting to destroy")
+	pool.Get("copies", "steps.php", "do=copy").MustWarn(t, "failed to write")
 
 	for _, name := range []string{"filler0", "filler1", "filler2"} {
 		harness.Must(t, os.Remove(filepath.Join(disk, name)))
@@ -145,6 +147,12 @@ func TestDiskFull_ServesReadsAndRecovers(t *testing.T) {
 	}
 	if resp := pool.Get("leaves", "count.php").MustBeOK(t); resp.Number("n") != 1 {
 		t.Errorf("the logout had no effect: %s", resp)
+	}
+	if resp := pool.Get("moves", "count.php").MustBeOK(t); resp.Number("n") != 1 {
+		t.Errorf("session_regenerate_id(true) left the old session: %s", resp)
+	}
+	if resp := pool.Get("copies", "count.php").MustBeOK(t); resp.Number("n") != 2 {
+		t.Errorf("session_regenerate_id(false) changed the old session: %s", resp)
 	}
 	for i := range n {
 		if got := d.MustCall("kv.get", "key", fmt.Sprint(i)); toString(got) != string(value) {

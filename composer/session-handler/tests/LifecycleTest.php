@@ -46,6 +46,8 @@ final class LifecycleTest extends SessionTestCase
         self::assertSame('set|s:1:"v";', $this->readStoredData('touched'));
         $this->request('start', 'zero', ['set' => 'v'], [], ['session.gc_maxlifetime' => '0'])->body();
         self::assertGreaterThan(1_400_000, $this->client->sessions('zero')[0]['ttl_ms'], '0 selects the default TTL');
+        $this->request('start', 'negative', ['set' => 'v'], [], ['session.gc_maxlifetime' => '-5'])->body();
+        self::assertGreaterThan(1_400_000, $this->client->sessions('negative')[0]['ttl_ms'], 'so does a negative value');
     }
 
     public function testWritesAndUnlocksOnEveryExitPath(): void

@@ -120,6 +120,19 @@ func TestInvalidKeyLength_IsRejected(t *testing.T) {
 	}
 }
 
+// Redis parses floats with strtold, which also reads hexadecimal numbers and infinity.
+func TestIncrByFloat_AcceptsOnlyDecimalNumbers(t *testing.T) {
+	c := dial(t, startEndpoint(t).resp)
+	notFloat := "-ERR value is not a valid float"
+	c.expect(`
+		incrbyfloat k 0x10 → ` + notFloat + `
+		incrbyfloat k 0x1p4 → ` + notFloat + `
+		incrbyfloat k inf → ` + notFloat + `
+		exists k → :0
+		set k 0x10 → +OK
+		incrbyfloat k 1 → ` + notFloat)
+}
+
 // An unsupported script must have no effect, and the error must suggest alternatives.
 func TestUnsupportedScript_IsRejected(t *testing.T) {
 	c := dial(t, startEndpoint(t).resp)

@@ -67,9 +67,9 @@ type Config struct {
 	Admin Addr `key:"admin" default:"" allow:"unix:/path, host:port, or empty" flag:"ADDR of the status page, health and metrics; disabled if empty"`
 
 	// AdminTokenFile is a file containing a token of at least 16 characters. If set, admin requests
-	// over TCP, except /healthz and /readyz, must present it as a bearer token or as the Basic
-	// authentication password (with any user name). Connections are not encrypted, so use a private
-	// network or a TLS proxy. The file needs the same permissions as journal.key_file.
+	// over TCP, except /healthz, /readyz and /safe-to-stop, must present it as a bearer token or as
+	// the Basic authentication password (with any user name). Connections are not encrypted, so use a
+	// private network or a TLS proxy. The file needs the same permissions as journal.key_file.
 	AdminTokenFile string `key:"admin_token_file" default:"" allow:"an absolute path, or empty"`
 
 	// FPM is the address of the php-fpm pool to monitor (listen in the pool configuration).

@@ -206,6 +206,7 @@ func TestAccessControl(t *testing.T) {
 	} {
 		f := newFixture(t)
 		f.cfg.Token, f.cfg.SingleTenant = c.token, c.tenants == 1
+		f.cfg.SafeToStop = func() error { return nil }
 		f.h = New(f.cfg)
 		send := func(method, path string, auth func(*http.Request)) int {
 			w, r := httptest.NewRecorder(), httptest.NewRequest(method, path, nil)
@@ -227,8 +228,10 @@ func TestAccessControl(t *testing.T) {
 				t.Errorf("%s, %s: POST /release returned %d, want %d", c.name, name, code, c.wantWrite)
 			}
 		}
-		if code := send("GET", "/readyz", func(*http.Request) {}); code != 200 {
-			t.Errorf("%s: /readyz returned %d", c.name, code)
+		for _, path := range []string{"/healthz", "/readyz", "/safe-to-stop"} {
+			if code := send("GET", path, func(*http.Request) {}); code != 200 {
+				t.Errorf("%s: %s returned %d", c.name, path, code)
+			}
 		}
 	}
 }

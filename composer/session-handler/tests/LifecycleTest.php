@@ -47,7 +47,7 @@ final class LifecycleTest extends SessionTestCase
         $this->request('start', 'zero', ['set' => 'v'], [], ['session.gc_maxlifetime' => '0'])->body();
         self::assertGreaterThan(1_400_000, $this->client->sessions('zero')[0]['ttl_ms'], '0 selects the default TTL');
         $this->request('start', 'negative', ['set' => 'v'], [], ['session.gc_maxlifetime' => '-5'])->body();
-        self::assertGreaterThan(1_400_000, $this->client->sessions('negative')[0]['ttl_ms'], 'so does a negative value');
+        self::assertGreaterThan(1_400_000, $this->client->sessions('negative')[0]['ttl_ms'], 'so does -5');
     }
 
     public function testWritesAndUnlocksOnEveryExitPath(): void

@@ -6,6 +6,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strings"
+	"sync"
 	"testing"
 
 	"github.com/coatcheck/coatcheck/tests/internal/harness"
@@ -32,6 +33,27 @@ func TestSymfony_NewReleaseDirectoryKeepsSessions(t *testing.T) {
 		s.app = release
 		s.deploy(s.config.env)
 		b.expectBody("/count", "2")
+	}
+}
+
+func TestSymfony_LocksOutsideKernelUnderWebServer(t *testing.T) {
+	t.Parallel()
+	const requests = 4
+	for _, handler := range []string{"file", "coatcheck"} {
+		t.Log(handler)
+		s := startSite(t, siteConfig{app: "symfony", workers: requests, env: map[string]string{"SHOP_SESSIONS": handler}})
+		b := s.newBrowser()
+		b.expectBody("/count", "1")
+		var wg sync.WaitGroup
+		for range requests {
+			wg.Go(func() {
+				if _, err := b.get("/legacy?hold=100"); err != nil {
+					t.Error(err)
+				}
+			})
+		}
+		wg.Wait()
+		b.expectBody("/count", fmt.Sprint(requests+2))
 	}
 }
 

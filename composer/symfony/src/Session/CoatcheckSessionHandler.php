@@ -29,7 +29,8 @@ use Symfony\Component\HttpFoundation\Session\Storage\Handler\AbstractSessionHand
  *   since it was read.
  * - A failed read throws; it never yields an empty session.
  * - The lock is released as soon as the process exits.
- * - A read takes no lock while the request stack is empty, and a later write is conditional.
+ * - In the CLI, a read takes no lock while the request stack is empty, and a later write is
+ *   conditional.
  * - Every write labels the session with its user; see SessionRegistry.
  */
 final class CoatcheckSessionHandler extends AbstractSessionHandler
@@ -240,7 +241,8 @@ final class CoatcheckSessionHandler extends AbstractSessionHandler
 
     private function openSession(#[\SensitiveParameter] string $id): SessionOpenResult
     {
-        $isOutsideRequest = $this->requests !== null && $this->requests->getMainRequest() === null;
+        // Under a web server, code before or after the kernel is part of the request too.
+        $isOutsideRequest = PHP_SAPI === 'cli' && $this->requests !== null && $this->requests->getMainRequest() === null;
         if ($this->session?->id !== $id || !$this->session->isOwnedByProcess()) {
             $this->close(); // releases an ID that strict mode rejected
             $earlier = $isOutsideRequest ? $this->history->find($id) : null;

@@ -19,5 +19,8 @@ $kernel = match (true) {
 };
 $request = Request::createFromGlobals();
 $response = $kernel->handle($request);
+if ($request->getPathInfo() === '/legacy') {
+    $response = $kernel->count($request); // a legacy bridge serves what the kernel has no route for
+}
 $response->send();
 $kernel->terminate($request, $response);

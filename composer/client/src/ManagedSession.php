@@ -238,10 +238,18 @@ final class ManagedSession
     /**
      * Like save(), but throws on every rejection and can retain the lock.
      *
+     * @param (\Closure(string, string): bool)|null $isExpendable receives the base and $data if there is
+     *     a concurrent write. A lock holder wins a conflict, so an expendable write releases the lock first
+     *
      * @throws CoatcheckException if the request fails
      */
-    public function commit(string $data, ?string $label = null, bool $release = true, bool $isBookkeeping = false): void
-    {
+    public function commit(
+        string $data,
+        ?string $label = null,
+        bool $release = true,
+        bool $isBookkeeping = false,
+        ?\Closure $isExpendable = null,
+    ): void {
         $isTouch = $this->isUnchanged($data);
         $params = $this->commitParams($isTouch ? null : $data, $label, $release);
         if ($isTouch) {
@@ -260,6 +268,12 @@ final class ManagedSession
         $this->hasUnsavedId = false; // a failed write must not be followed by an empty one
         try {
             $response = $this->client->call('session.commit', $params);
+            $hasConcurrentWrite = !$response['stored'] && !$isTouch;
+            if ($hasConcurrentWrite && $this->mayBeLocked && $isExpendable?->__invoke($this->data, $data)) {
+                $this->release();
+                $this->commit($data, $label, isBookkeeping: $isBookkeeping);
+                return;
+            }
             if (!$response['stored']) {
                 $response = $this->client->call('session.commit', $params + $onDemand);
             }

@@ -388,6 +388,7 @@ final class DifferentialTest extends LaravelTestCase
             self::serveUnblocked($action, $id, static function (Store $session) use ($page, $id): void {
                 $session->flash('status', 'started');
                 $session->flash('job.step', 1);
+                $session->put('cart', new \ArrayObject([1]));
                 $session->save();
                 self::serveUnblocked($page, $id, static fn (Store $other) => $other->setPreviousUrl('/page'));
                 $session->put('result', 42);
@@ -396,6 +397,52 @@ final class DifferentialTest extends LaravelTestCase
             self::assertSame(['result' => 42], self::serveUnblocked($page, $id, $read), $driver);
         }
         self::assertSame([], $this->log->lines);
+    }
+
+    /** @dataProvider provideEncryption */
+    #[DataProvider('provideEncryption')]
+    public function testWriteAfterEarlySaveSurvivesOverlappingNavigation(bool $isEncrypted): void
+    {
+        foreach (['redis', 'coatcheck'] as $driver) {
+            $action = $this->createUnblockedHost($driver, 0, $isEncrypted);
+            $page = $this->createUnblockedHost($driver, 1, $isEncrypted);
+            foreach (['final write' => 'done', 'unchanged final write' => 50] as $name => $result) {
+                $id = bin2hex(random_bytes(20));
+                self::serveUnblocked($action, $id, static function (Store $session) use ($page, $id, $result): void {
+                    $session->flash('status', 'started');
+                    $session->save();
+                    self::serveUnblocked($page, $id, static function (Store $other) use ($session): void {
+                        $other->setPreviousUrl('/page');
+                        $session->put('progress', 50);
+                        $session->save();
+                    });
+                    $session->put('progress', $result);
+                });
+                $read = static fn (Store $session) => $session->only(['progress', 'status']);
+                self::assertSame(['progress' => $result], self::serveUnblocked($page, $id, $read), "$driver, $name");
+            }
+        }
+        self::assertSame([], $this->log->lines);
+    }
+
+    /** @dataProvider provideEncryption */
+    #[DataProvider('provideEncryption')]
+    public function testLockHolderThatChangesDataWinsOverWriteAfterEarlySave(bool $isEncrypted): void
+    {
+        foreach (['redis', 'coatcheck'] as $driver) {
+            $action = $this->createUnblockedHost($driver, 0, $isEncrypted);
+            $page = $this->createUnblockedHost($driver, 1, $isEncrypted);
+            $id = bin2hex(random_bytes(20));
+            self::serveUnblocked($action, $id, static function (Store $session) use ($page, $id, $driver): void {
+                $session->save();
+                self::serveUnblocked($page, $id, static function (Store $other) use ($session): void {
+                    $other->put('cart', 1);
+                    $session->put('progress', 50);
+                    $session->save();
+                });
+                self::assertSame(1, self::serveUnblocked($page, $id, static fn (Store $other) => $other->get('cart')), $driver);
+            });
+        }
     }
 
     /** @dataProvider provideEncryption */

@@ -284,12 +284,17 @@ final class CoatcheckSessionHandler implements \SessionHandlerInterface, Existen
         if ($difference === Difference::None) {
             $data = $session->data; // only extends the lifetime
         }
+        // A page view loses every conflict. The daemon cannot recognize one, because it cannot see into
+        // an encrypted session and does not know which keys were flashed.
+        $isPageView = $this->payload->isOnlyNavigation(...);
         try {
-            $session->commit($data, $label, isBookkeeping: $difference === Difference::Navigation);
+            $session->commit($data, $label, isBookkeeping: $difference === Difference::Navigation, isExpendable: $isPageView);
         } catch (RefusedException $e) {
-            // The daemon cannot see into an encrypted session, and does not know which keys were flashed.
-            if ($e->getReason() === 'conflict' && $session->rebase($this->payload->isOnlyNavigation(...))) {
+            if ($e->getReason() === 'conflict' && $session->rebase($isPageView)) {
                 return $this->commit($session, $data);
+            }
+            if ($e->getReason() === 'conflict' && $isPageView($session->data, $data)) {
+                return true;
             }
             if ($e->getReason() === 'destroyed' && $this->history->find($session->id) !== $session) {
                 $this->isStale[$session->id] = true;

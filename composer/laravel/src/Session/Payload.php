@@ -83,10 +83,9 @@ final class Payload
     private function decodeLosslessly(string $data): ?array
     {
         $plaintext = $this->decrypt($data);
-        $attributes = $this->decode($plaintext);
         // Without its class, a Serializable object loses its contents.
-        $isLossless = $this->serialization === 'json' || serialize($attributes) === $plaintext;
-        return $isLossless ? $attributes : null;
+        $mayHaveSerializable = $this->serialization !== 'json' && preg_match('/;C:\d+:"/', $plaintext) === 1;
+        return $mayHaveSerializable ? null : $this->decode($plaintext);
     }
 
     /**

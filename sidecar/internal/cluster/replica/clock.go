@@ -7,7 +7,7 @@ import "sync/atomic"
 // lease. All values are in milliseconds.
 type groupClock struct {
 	offset atomic.Int64 // group time minus local time
-	floor  atomic.Int64 // highest group time observed
+	floor  atomic.Int64 // highest group time observed in the term
 
 	// The remaining fields are guarded by Engine.mu.
 
@@ -53,7 +53,7 @@ func (c *groupClock) syncToVoter(voterTime int64, voterSynchronized bool, localT
 	c.synchronized = voterSynchronized
 }
 
-// now converts a local time to group time, which is monotonic.
+// now converts a local time to group time, which is monotonic within a term.
 func (c *groupClock) now(localTime int64) int64 {
 	return max(localTime+c.offset.Load(), c.floor.Load())
 }
@@ -61,13 +61,15 @@ func (c *groupClock) now(localTime int64) int64 {
 // syncToLeader adjusts the clock to the group time at which the leader sent a heartbeat. It
 // starts afresh in each term, because even the same leader may have adopted an earlier time in between.
 func (c *groupClock) syncToLeader(term uint64, leaderTime, localTime int64) {
-	c.floor.Store(max(c.floor.Load(), leaderTime))
+	floor := leaderTime
 	offset := leaderTime - localTime
-	if term == c.term { // the lowest-latency heartbeat gives the best estimate
-		offset = max(offset, c.offset.Load()-1)
+	if term == c.term {
+		floor = max(floor, c.floor.Load())
+		offset = max(offset, c.offset.Load()-1) // the lowest-latency heartbeat gives the best estimate
 	}
 	c.term = term
 	c.synchronized = true
+	c.floor.Store(floor)
 	c.offset.Store(offset)
 }
 

@@ -3,6 +3,7 @@ package replica
 import (
 	"slices"
 	"testing"
+	"time"
 
 	"go.etcd.io/raft/v3"
 	pb "go.etcd.io/raft/v3/raftpb"
@@ -100,6 +101,37 @@ func TestGroupClock_FollowsTheSameLeaderIntoALaterTerm(t *testing.T) {
 	g.engine.post(func() { g.step(leader.id, heartbeat) })
 	if moved := before - g.clock.offset.Load(); moved < 1900 {
 		t.Errorf("the follower's clock moved back by %d ms, want 2 s", moved)
+	}
+}
+
+// Two servers reboot, one of them with a wall clock that is behind, and resume from the time in their
+// journals. The third has seen a later time, which must not come back when it leads again.
+func TestGroupClock_SurvivorFollowsRebootedServersToAnEarlierTime(t *testing.T) {
+	const leaseMillis = 60_000
+	sim := newBalancedSimulation(t, 1)
+	survivor, others := sim.leaderOf(0)
+	keys := keysInGroup(0, 2)
+	sim.mustExecute(survivor, setnx(keys[0], 1))
+	sim.advance(2 * leaseMillis) // an idle group does not persist its time
+	sim.isolate(survivor.index)
+	others[0].skew -= time.Hour.Milliseconds()
+	for _, node := range others {
+		node.kill()
+	}
+	for _, node := range others {
+		node.start()
+	}
+	sim.advance(4000)
+	lock := setnx(keys[1], 1)
+	lock.TTLMillis = leaseMillis
+	sim.mustExecute(others[0], lock)
+	grantedAt := sim.now
+	clear(sim.blockedLinks)
+	if !sim.advanceUpTo(leaseMillis*3/4, survivor.engine.groups[0].holdsLease) {
+		t.Fatal("the preferred leader has not taken over")
+	}
+	if sim.mustExecute(survivor, setnx(keys[1], 2)).Applied {
+		t.Errorf("a lease of %d ms has expired after %d ms", leaseMillis, sim.now-grantedAt)
 	}
 }
 

@@ -68,7 +68,7 @@ type replica struct {
 	// Follower state.
 	heartbeatTerm   uint64            // of the latest heartbeat
 	heartbeatSentAt int64             // its timestamp, on the clock of that term's leader
-	offeredIndex    uint64            // of the latest snapshot that the leader has offered; see lacksCompactedEntries
+	offered         position          // of the latest snapshot that the leader has offered; see lacksCompactedEntries
 	incoming        *incomingSnapshot // nil unless a snapshot is being received
 }
 
@@ -181,7 +181,7 @@ func (g *group) stopRaft() {
 	g.role = raft.StateFollower
 	g.leader = raft.None
 	g.incoming = nil
-	g.offeredIndex = 0
+	g.offered = position{}
 }
 
 // discardReplica stops the replica and drops its log. Its ID is not reused.

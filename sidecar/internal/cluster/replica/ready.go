@@ -83,7 +83,7 @@ func (g *group) handleStateChange(s *raft.SoftState, hard *pb.HardState) {
 	g.roleChangedAt = g.engine.cfg.Clock()
 	if hard != nil && hard.GetTerm() != g.term {
 		g.term = hard.GetTerm()
-		g.offeredIndex = 0 // the next leader may still have the entries
+		g.offered = position{} // the next leader may still have the entries
 	}
 	g.leader = s.Lead
 	if g.role == raft.StateLeader {

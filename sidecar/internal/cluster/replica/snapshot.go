@@ -47,7 +47,9 @@ type outgoingSnapshot struct {
 
 // lacksCompactedEntries reports whether the leader has offered a snapshot in place of entries that
 // this replica still lacks. They may have been on their way when it did.
-func (g *group) lacksCompactedEntries() bool { return g.offeredIndex > g.log.hardState.GetCommit() }
+func (g *group) lacksCompactedEntries() bool {
+	return g.offered.Index > g.log.hardState.GetCommit() && g.log.positionAt(g.offered.Index) != g.offered
+}
 
 // needsSnapshot reports whether the replica should install its leader's snapshot. A leader that is
 // not active yet may itself have diverged.
@@ -198,7 +200,7 @@ func (g *group) finishSnapshotInstall(encoded []byte) error {
 	g.closeIncomingSnapshot()
 	g.engine.metrics.snapshotsInstalled.Inc()
 	if g.lacksCompactedEntries() {
-		g.offeredIndex = 0
+		g.offered = position{}
 		err := g.raft.Step(&pb.Message{
 			Type: pb.MsgSnap.Enum(), From: new(g.leader), To: new(g.replicaID), Term: new(g.term),
 			Snapshot: metadata.toBase().snapshot(),

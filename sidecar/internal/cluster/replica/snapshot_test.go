@@ -131,7 +131,7 @@ func TestSnapshot_SkipsOlderEntries(t *testing.T) {
 	node.start()
 	g := &node.engine.groups[0]
 	g.leader = leader.engine.groups[0].replicaID
-	g.offeredIndex = leader.engine.groups[0].log.applied
+	g.offered = leader.engine.groups[0].log.base().position
 	sim.maxDelay = 50
 	node.engine.peer(leader.id).lastContact = node.clock()
 	node.engine.post(g.tickIncomingSnapshot) // before the first heartbeat
@@ -176,6 +176,24 @@ func TestSnapshot_DoesNotPinEntriesThatTheReceiverHas(t *testing.T) {
 	}
 	if g.log.bytes > 2*minRetainedLogBytes {
 		t.Errorf("the leader retains %d bytes of entries that every replica has", g.log.bytes)
+	}
+}
+
+// The replica has acknowledged the entries, but has not heard yet that they are committed.
+func TestSnapshot_IsNotInstalledByAReplicaThatHasTheOfferedEntry(t *testing.T) {
+	sim := newBalancedSimulation(t, 1)
+	leader, others := sim.leaderOf(0)
+	from, g := &leader.engine.groups[0], &others[0].engine.groups[0]
+	sim.isolate(others[1].index)
+	sim.mustExecute(leader, setnx(keysInGroup(0, 1)[0], 1))
+	if g.log.hardState.GetCommit() >= from.log.applied {
+		t.Fatal("the replica already knows the commit index")
+	}
+	offer := newRaftMessage(pb.MsgSnap, from, g, from.term)
+	offer.Snapshot = from.log.base().snapshot()
+	g.engine.post(func() { g.step(leader.id, envelope{Message: offer}) })
+	if g.incoming != nil || sim.advanceUpTo(2000, g.isDiverged) {
+		t.Error("the replica has begun to install the snapshot")
 	}
 }
 

@@ -133,9 +133,10 @@ func (g *group) admit(m *envelope) bool {
 		g.leadershipOffer.term = m.GetTerm()
 		return !g.isDiverged()
 	case pb.MsgSnap: // carries no data; the replica pulls the snapshot
-		g.offeredIndex = m.GetSnapshot().GetMetadata().GetIndex()
+		metadata := m.GetSnapshot().GetMetadata()
+		g.offered = position{Index: metadata.GetIndex(), Term: metadata.GetTerm()}
 		g.tickIncomingSnapshot()
-		return !g.lacksCompactedEntries() // Raft then only responds with its commit index
+		return !g.lacksCompactedEntries() // Raft then only advances and reports its commit index
 	case pb.MsgProp, pb.MsgReadIndex, pb.MsgReadIndexResp, pb.MsgTransferLeader, pb.MsgForgetLeader:
 		return false // never sent between servers
 	}

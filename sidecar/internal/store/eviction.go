@@ -180,6 +180,9 @@ type Excess struct {
 	// RetainPerShard is the average memory per shard that must remain in use. Without it, requests
 	// that were delayed or sent by several replicas would add up.
 	RetainPerShard int64 `cbor:"4,keyasint,omitempty"`
+	// FragmentationPerShard is the part of the excess, per shard, that makes up for fragmentation. It
+	// is charged to the cache, and does not shrink the shares of the sessions.
+	FragmentationPerShard int64 `cbor:"5,keyasint,omitempty"`
 }
 
 // headroomDivisor sizes the part of each limit that background eviction keeps free.
@@ -191,11 +194,15 @@ func (s *Store) Excess(heldShards int64) iter.Seq[Excess] {
 	return func(yield func(Excess) bool) {
 		yieldExcess := func(tenant string, u *usage) bool {
 			b := u.budget(noDemand)
-			bytes := b.deficit() + min(u.backgroundFragmentation.Load(), b.evictable) + u.limit/headroomDivisor
+			fragmentation := min(u.backgroundFragmentation.Load(), b.evictable)
+			bytes := b.deficit() + fragmentation + u.limit/headroomDivisor
 			if u.limit == 0 || bytes <= 0 {
 				return true
 			}
-			return yield(Excess{Tenant: tenant, Bytes: bytes, RetainPerShard: (u.entryBytes() - bytes) / heldShards})
+			return yield(Excess{
+				Tenant: tenant, Bytes: bytes,
+				RetainPerShard: (u.entryBytes() - bytes) / heldShards, FragmentationPerShard: fragmentation / heldShards,
+			})
 		}
 		for _, t := range s.tenants.Load().all {
 			if !yieldExcess(t.name, &t.usage) {
@@ -226,7 +233,9 @@ func (s *Store) Evict(excess Excess, heldShards, now int64, clock command.ShardC
 		// The shares are those of the server that is short of memory.
 		newSessions := demand{class: command.ProbationarySessions}
 		b := sc.usage.budget(newSessions)
-		b.capacity = heldShards * excess.RetainPerShard
+		fragmentation := heldShards * excess.FragmentationPerShard
+		b.capacity = heldShards*excess.RetainPerShard + fragmentation
+		b.evictable += min(fragmentation, b.evictable)
 		if !e.evictOne(sc, sc.usage.surplus(b, newSessions)) {
 			return
 		}

@@ -116,6 +116,29 @@ func TestSetFragmentation_SparesTheSharesOfSessions(t *testing.T) {
 	}
 }
 
+func TestSetFragmentation_SparesLabeledSessionsOnAReplica(t *testing.T) {
+	fx := newFloodFixture(t, Limits{Total: floodLimit})
+	fx.store.OnShardChange(func(int, []byte) {}, func(int) bool { return true })
+	for i := 0; fx.percentOfLimit(command.LabeledSessions) < 58; i++ {
+		fx.visitAs("alice", fmt.Sprint("user", i), string(randomBytes(500)))
+	}
+	fx.now += 5000
+	fx.fillCache(floodLimit * 35 / 100)
+	fx.store.SetFragmentation(floodLimit * 30 / 100)
+	for i := range 200 {
+		fx.cache(fmt.Sprint("page", i), 800)
+		for excess := range fx.store.Excess(command.Shards) {
+			fx.store.Evict(excess, command.Shards, fx.now, nil)
+		}
+	}
+	if evicted := fx.memoryStats().EvictedLabeled; evicted != 0 {
+		t.Errorf("%d labeled sessions were evicted while they fit their share", evicted)
+	}
+	if percent := fx.percentOfLimit(command.EvictableValues); percent > 20 {
+		t.Errorf("the cache has kept %d %% of the limit, want about half of the rest", percent)
+	}
+}
+
 func TestSetFragmentation_IsLeftToBackgroundEvictionOnAReplica(t *testing.T) {
 	fx := newFloodFixture(t, Limits{Total: floodLimit})
 	fx.store.OnShardChange(func(int, []byte) {}, func(int) bool { return true })

@@ -31,6 +31,10 @@ type unreadFiles struct {
 // orphan is a duplicate of a closed connection's socket, kept only to be probed.
 type orphan struct{ fd, uid int }
 
+// probesPerOrphan is how many orphans are probed for each new one. With two, the sockets of departed
+// clients hardly outnumber those that are still needed, and closing takes constant time.
+const probesPerOrphan = 2
+
 // PassFile sends a short, complete response together with a duplicate of f, without blocking. uid
 // is the client's user. On error nothing was sent, and the connection remains usable. It must be a
 // Unix socket.
@@ -91,16 +95,22 @@ func (u *unreadFiles) removeRead() {
 			u.removeConn(c)
 		}
 	}
-	remaining := u.orphans[:0]
-	for _, o := range u.orphans {
+	u.probeOrphans(len(u.orphans))
+}
+
+// probeOrphans closes those of the next count orphans whose output was read or discarded, and moves
+// the others to the end of the queue. It requires u.mu.
+func (u *unreadFiles) probeOrphans(count int) {
+	for range min(count, len(u.orphans)) {
+		o := u.orphans[0]
+		u.orphans = u.orphans[1:]
 		if platform.MayHoldUnreadFiles(o.fd) {
-			remaining = append(remaining, o)
+			u.orphans = append(u.orphans, o)
 		} else {
 			unix.Close(o.fd)
 			u.decrementCount(o.uid)
 		}
 	}
-	u.orphans = remaining
 }
 
 // closeConn closes a connection, but continues to count its descriptor if that may be unread.
@@ -117,6 +127,7 @@ func (u *unreadFiles) closeConn(c *Conn) {
 		if !platform.MayHoldUnreadFiles(int(fd)) {
 			return
 		}
+		u.probeOrphans(probesPerOrphan)
 		// Out of descriptors, the daemon can only lose track of this one.
 		if duplicate, err := unix.FcntlInt(fd, unix.F_DUPFD_CLOEXEC, 0); err == nil {
 			_ = unix.Shutdown(duplicate, unix.SHUT_RDWR) // cannot fail on a Unix socket

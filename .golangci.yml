@@ -3,7 +3,7 @@ version: "2"
 
 run:
   timeout: 20m
-  build-tags: [frankenphp, kubernetes, realapps, release]
+  build-tags: [frankenphp, kubernetes, realapps, release, soak]
 
 issues:
   max-issues-per-linter: 0

@@ -45,6 +45,7 @@ fuzz           test             all fuzz targets, with generated inputs
 chaos          test             power failures, 200 crashes, 5,000 PHP faults, full-size floods and 5 million bots (needs root)
 chaos-cluster  test,alerts      long faults in real clusters; CLUSTER_SEED replays one (needs root)
 seeds          -                2,000 histories of faults in the simulated cluster
+soak           test             paced PHP traffic, under which resource use must level off; SOAK_DURATION shortens it (1 hour)
 '
 
 # The regular suites, the slowest first.
@@ -164,6 +165,7 @@ run_fresh() { tests/dist/fresh/run.sh; }
 run_deb() { tests/dist/deb/run.sh; }
 run_release() { tools/packaging/build.sh release && tests/dist/release/run.sh; }
 run_docker() { COATCHECK_DOCKER_TEST=1 docker/test.sh; }
+run_soak() { go_test -tags soak -timeout 0 -count=1 -v ./tests/soak; }
 run_fuzz() { tools/ci/fuzz.sh; }
 run_chaos() {
     COATCHECK_TEST_LONG=1 go_test -timeout 1h -run TestDurability ./sidecar/internal/journal

@@ -54,6 +54,15 @@ func (d *Daemon) SessionIni() []string {
 	}
 }
 
+// CopyPackages copies the Composer client and session handler to dir, for workers that have no
+// access to the checkout. Scripts load them with dir/tests/compat/packages/bootstrap.php.
+func CopyPackages(t testing.TB, dir string) {
+	t.Helper()
+	for _, source := range []string{"composer/client", "composer/session-handler", "tests/compat/packages"} {
+		Must(t, os.CopyFS(filepath.Join(dir, source), os.DirFS(filepath.Join(Root, source))))
+	}
+}
+
 // StartPool starts php-fpm on DIR/fpm.sock and waits until it is ready. Call it after starting the
 // daemon: cleanup runs in reverse order, so exiting workers can still write their sessions.
 func StartPool(t testing.TB, dir string, p PoolConfig) *Pool {

@@ -4,7 +4,6 @@ import (
 	"crypto/rand"
 	"fmt"
 	"os"
-	"path/filepath"
 	"strings"
 	"syscall"
 	"testing"
@@ -70,9 +69,7 @@ func TestAgent_ServesBothHandlers(t *testing.T) {
 // value for a script's packages parameter.
 func (s *site) copyPackages() string {
 	packages := s.Path("packages-" + rand.Text())
-	for _, dir := range []string{"composer/client", "composer/session-handler", "tests/compat/packages"} {
-		harness.Must(s.t, os.CopyFS(filepath.Join(packages, dir), os.DirFS(filepath.Join(harness.Root, dir))))
-	}
+	harness.CopyPackages(s.t, packages)
 	return packages
 }
 

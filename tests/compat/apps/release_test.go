@@ -54,10 +54,17 @@ func followPHPGuide(t *testing.T, ini []string) {
 	runShell(t, s.app, readCodeBlocks(t, guide, "## Installation", "sh", 1)[0])
 
 	examples := "<?php\n"
-	for _, heading := range []string{
-		"Installation", "Key-value operations", "Locks", "PSR-16 and PSR-6", "Sessions without the extension",
+	for _, section := range []struct {
+		heading string
+		blocks  int
+	}{
+		{heading: "Installation", blocks: 1},
+		{heading: "Key-value operations", blocks: 2},
+		{heading: "Locks", blocks: 1},
+		{heading: "PSR-16 and PSR-6", blocks: 1},
+		{heading: "Sessions without the extension", blocks: 1},
 	} {
-		examples += readCodeBlocks(t, guide, "## "+heading, "php", 1)[0]
+		examples += strings.Join(readCodeBlocks(t, guide, "## "+section.heading, "php", section.blocks), "")
 	}
 	writeFile(t, filepath.Join(s.app, "examples.php"), examples)
 

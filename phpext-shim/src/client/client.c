@@ -388,11 +388,16 @@ static coat_io coat_run_round_trip(coat_batch *batch, bool send_hello)
 	conn->locks |= batch->locks;
 	conn->unsent = conn->out.data + COAT_HELLO_HEADROOM - hello_length;
 	conn->unsent_length = conn->out.length - COAT_HELLO_HEADROOM + hello_length;
-	while (coat_has_pending_responses(batch)) {
+	for (;;) {
 		coat_io io;
 
+		/* This also follows the last response. PHP would run the handler before the caller sees the
+		 * result, and if it threw there, nobody would release the lock that was granted. */
 		if (batch->is_interruptible && (!coat_dispatch_signals(conn) || conn->pid != coat_pid)) {
 			return coat_set_io_error(batch, COAT_IO_INTERRUPTED);
+		}
+		if (!coat_has_pending_responses(batch)) {
+			return COAT_IO_OK;
 		}
 		io = coat_poll_batch(batch);
 		if (io != COAT_IO_OK) {
@@ -402,7 +407,6 @@ static coat_io coat_run_round_trip(coat_batch *batch, bool send_hello)
 			return batch->err->kind == COAT_ERROR_CONNECTION ? COAT_IO_CLOSED : COAT_IO_OK;
 		}
 	}
-	return COAT_IO_OK;
 }
 
 /* Cancels the waits of the batch, and releases the locks that it was granted too late. */

@@ -109,6 +109,25 @@ trait SignalCases
         self::assertTrue($child->wait());
     }
 
+    public function testSignalThatArrivesWithTheGrantCancelsIt(): void
+    {
+        $isGranted = false;
+        $handler = function (Client $client) use (&$isGranted): void {
+            if ($isGranted) {
+                throw new \DomainException();
+            }
+            $client->releaseLock($this->name, 'holder');
+            Daemon::eventually('the lock is granted', static fn () => $client->status()['waiters'] === 0);
+            $isGranted = true;
+            posix_kill(getmypid(), SIGUSR1); // stays pending until this handler returns
+        };
+        $child = $this->signalDuringWait($handler, function (Client $client): ?array {
+            Thrown::by(fn () => $client->acquireLock($this->name, 'waiter', null, 600), \DomainException::class);
+            return $client->lockInfo($this->name);
+        });
+        self::assertNull($child->wait());
+    }
+
     public function testExitingSignalHandlerCancelsOnlyTheWait(): void
     {
         TestEnvironment::requirePhpExtensions('pcntl', 'posix');

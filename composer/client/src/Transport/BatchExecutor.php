@@ -82,7 +82,10 @@ final class BatchExecutor
         try {
             $this->connection->signals->resume();
         } catch (\Throwable $interruption) {
+            // The connection is idle, so another handler could use it in the middle of this write.
+            $this->connection->signals->defer();
             $this->cancel($batch);
+            $this->connection->signals->resume();
             throw $interruption;
         }
     }

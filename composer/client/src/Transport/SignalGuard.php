@@ -16,9 +16,21 @@ final class SignalGuard
 
     public function defer(): void
     {
-        $this->isDeferring = function_exists('pcntl_async_signals')
+        $isAsynchronous = function_exists('pcntl_async_signals')
             && function_exists('pcntl_signal_dispatch')
-            && pcntl_async_signals(false);
+            && pcntl_async_signals();
+        if (!$isAsynchronous) {
+            $this->isDeferring = false;
+            return;
+        }
+        try {
+            pcntl_async_signals(false);
+            $this->isDeferring = true;
+        } catch (\Throwable $interruption) {
+            // PHP still runs the handler of a signal that arrived just before the call.
+            pcntl_async_signals(true);
+            throw $interruption;
+        }
     }
 
     public function isDeferring(): bool

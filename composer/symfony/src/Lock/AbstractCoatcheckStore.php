@@ -110,18 +110,20 @@ abstract class AbstractCoatcheckStore implements BlockingStoreInterface, Blockin
         if ($isNew) {
             $key->setState(static::class, Token::random());
         }
+        $pid = Process::id(); // a signal handler may fork during the request
         try {
             $elapsed = $this->waitForGrant($key, $shared, $maxWait);
-        } catch (LockConflictedException | LockAcquiringException $e) {
-            if ($isNew || isset($this->released[$key])) {
-                $this->rollBackAcquire($key, $e);
+        } catch (\Throwable $e) {
+            $wasFree = $isNew || isset($this->released[$key]);
+            if ($wasFree && $pid === Process::id() && self::mayFollowGrant($e)) {
+                $this->rollBackAcquire($key);
             }
             if ($isNew) {
                 $this->clearToken($key);
             }
             throw $e;
         }
-        $this->ownerPids[$key] = Process::id();
+        $this->ownerPids[$key] = $pid;
         unset($this->released[$key]);
         return $elapsed;
     }
@@ -214,16 +216,22 @@ abstract class AbstractCoatcheckStore implements BlockingStoreInterface, Blockin
         return (hrtime(true) - $sentAt) / 1e9 - $grant['waited_ms'] / 1000;
     }
 
-    /** Tries to release the lock if a failed acquisition may have been granted. */
-    private function rollBackAcquire(Key $key, \Throwable $e): void
+    /** Reports whether the lock may have been granted although waitForGrant() threw $e. */
+    private static function mayFollowGrant(\Throwable $e): bool
     {
+        if (!$e instanceof LockConflictedException && !$e instanceof LockAcquiringException) {
+            return true; // it comes from a signal handler, which may run after the grant
+        }
         $cause = $e->getPrevious();
-        if ($cause instanceof CoatcheckException && $cause->isOutcomeUnknown()) {
-            try {
-                $this->client->releaseLock(LockName::of($key), $this->getToken($key), $this->bucket);
-            } catch (CoatcheckException) {
-                // The caller reports the original error, and the lease will expire.
-            }
+        return $cause instanceof CoatcheckException && $cause->isOutcomeUnknown();
+    }
+
+    private function rollBackAcquire(Key $key): void
+    {
+        try {
+            $this->client->releaseLock(LockName::of($key), $this->getToken($key), $this->bucket);
+        } catch (CoatcheckException) {
+            // The caller reports the original error, and the lease will expire.
         }
     }
 

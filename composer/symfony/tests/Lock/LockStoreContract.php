@@ -223,6 +223,18 @@ abstract class LockStoreContract extends TestCase
         self::assertTrue($this->createStore($client)->exists($key));
     }
 
+    public function testExceptionOfSignalHandlerRollsBackAcquisition(): void
+    {
+        // PHP runs the handler of a signal that arrived during the request as soon as it returns.
+        $store = $this->createStore(new Client(new SpyTransport(self::client(), static function (string $method): void {
+            if ($method === 'lock.acquire') {
+                throw new \DomainException();
+            }
+        })));
+        Thrown::by(fn () => $store->save(new Key($this->name)), \DomainException::class);
+        self::assertNull(self::client()->lockInfo($this->name));
+    }
+
     /** Forks a child that holds the lock while it runs $work, then reports the result. */
     protected function holdLockInChild(callable $work): ChildProcess
     {

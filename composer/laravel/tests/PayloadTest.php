@@ -68,6 +68,12 @@ final class PayloadTest extends TestCase
         }
     }
 
+    public function testIsOnlyNavigationAcceptsTextThatResemblesAnObject(): void
+    {
+        $attributes = ['comment' => ';C:1:"'];
+        self::assertTrue((new Payload())->isOnlyNavigation(serialize($attributes), serialize($attributes + ['_previous' => []])));
+    }
+
     public function testIsOnlyNavigationRejectsWhatItCannotDecode(): void
     {
         $payload = new Payload();

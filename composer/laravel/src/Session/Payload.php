@@ -83,9 +83,11 @@ final class Payload
     private function decodeLosslessly(string $data): ?array
     {
         $plaintext = $this->decrypt($data);
-        // Without its class, a Serializable object loses its contents.
-        $mayHaveSerializable = $this->serialization !== 'json' && preg_match('/;C:\d+:"/', $plaintext) === 1;
-        return $mayHaveSerializable ? null : $this->decode($plaintext);
+        $attributes = $this->decode($plaintext);
+        // Without its class, a Serializable object ("C:") loses its contents. Others, such as an
+        // ArrayObject, keep theirs even if they are serialized differently.
+        $mayHaveSerializable = $this->serialization !== 'json' && str_contains($plaintext, ';C:');
+        return $mayHaveSerializable && serialize($attributes) !== $plaintext ? null : $attributes;
     }
 
     /**

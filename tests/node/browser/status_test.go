@@ -143,7 +143,7 @@ func TestStatusPage_FollowsClusterThroughOutage(t *testing.T) {
 
 	c.BreakQuorum(agent)
 	waitForElements(leaders, "0 of 32")
-	waitForElements(health, "lagging | down | down")
+	waitForElements(health, "draining or on probation | down | down") // it cannot tell that its own link is sound
 	p.waitForText("The memory usage is unknown.")
 	p.assertReadable()
 

@@ -14,6 +14,10 @@ PATH=$PWD/bin/toolchain:$PATH # see the Makefile
 
 readonly RESULTS=bin/results
 
+# These would make a step run only a part of its suite, or other code, or ignore its failures.
+unset MAKEFLAGS MFLAGS TEST ONLY PLATFORMS FUZZTIME SOAK_DURATION CLUSTER_SEED UPDATE_GOLDEN \
+    COATCHECK_DAEMON COATCHECK_TEST_DAEMON COATCHECK_TEST_SUITE COATCHECK_DEB_CHROOT MODULES_DIR
+
 # Each step, and the components that it runs. Those most likely to find a defect come first. All but
 # lint and clean-root are suites of test.sh; `memory` is left out because `all-memory` includes it.
 readonly STEP_TABLE='
@@ -51,7 +55,7 @@ list_components() { awk -v step="$1" '$1 == step { for (i = 2; i <= NF; i++) pri
 # list_paths COMPONENT prints its files as Git pathspecs.
 list_paths() {
     case $1 in
-        daemon) printf '%s\n' sidecar go.mod go.sum ;;
+        daemon) printf '%s\n' sidecar go.mod go.sum Makefile ;;
         extension) echo phpext-shim ;;
         packages) echo composer ;;
         packaging) printf '%s\n' docker tools/packaging tools/demo ;;
@@ -111,13 +115,19 @@ execute_step() {
     esac
 }
 
-# list_skip_reasons LOG prints the reasons from the summary of test.sh.
-list_skip_reasons() { sed -n '/^Skipped for lack of a prerequisite:$/,/^$/ s/^ *[0-9]\+ //p' "$1"; }
+# list_skip_reasons LOG prints the reasons from the summary of test.sh, and the checks that lint skipped.
+list_skip_reasons() {
+    sed -n -e '/^Skipped for lack of a prerequisite:$/,/^$/ s/^ *[0-9]\+ //p' \
+        -e 's/^  \([a-z-]\+\) \+skipped: not installed$/\1 is not installed/p' "$1"
+}
+
+# describe_checkout prints the commit, followed by any changes that are not committed.
+describe_checkout() { git rev-parse --short=8 HEAD && git status --porcelain; }
 
 run_step() {
     local step=$1 log=$RESULTS/$1.log start=$SECONDS commit reasons result=passed
-    [[ -z $(git status --porcelain) ]] || die 'results belong to a commit: commit or remove your changes first'
     commit=$(git rev-parse --short=8 HEAD)
+    [[ $(describe_checkout) == "$commit" ]] || die 'results belong to a commit: commit or remove your changes first'
     printf '=== %s: running; the log is %s\n' "$step" "$log"
     echo "$commit 0 interrupted" >"$RESULTS/$step"
     # In a subshell, so that the table of an interrupted run does not go to the log.
@@ -127,6 +137,7 @@ run_step() {
         reasons=$(list_skip_reasons "$log" | paste -s -d ';' -)
         [[ -z $reasons ]] || result="not run: $reasons"
     fi
+    [[ $(describe_checkout) == "$commit" ]] || result='FAILED: the checkout changed during the step'
     echo "$commit $((SECONDS - start)) $result" >"$RESULTS/$step"
     print_row "$step"
 }

@@ -118,18 +118,23 @@ run_units() {
     go_test_regular -p 4 "$@" "${packages[@]}"
 }
 run_race() { short=false CGO_ENABLED=1 run_units -race; }
-run_extension() {
-    local output
-    phpext-shim/test-region.sh
-    output=$(phpext-shim/test.sh ${TEST:+"$TEST"} 2>&1)
+
+# run_phpt ARGUMENT... records the tests that lack a prerequisite, but not those that Valgrind rules out.
+run_phpt() {
+    local output skips
+    output=$(phpext-shim/test.sh "$@" 2>&1)
     printf '%s\n' "$output"
-    sed -n 's/.*SKIP.* reason: //p' <<<"$output" >>"$COATCHECK_TEST_SKIPS"
-    [[ -z ${CI:-} || $output != *SKIP*' reason: '* ]]
+    skips=$(sed -n '/under Valgrind$/ !s/.*SKIP.* reason: //p' <<<"$output" | tee -a "$COATCHECK_TEST_SKIPS")
+    [[ -z ${CI:-} || -z $skips ]]
+}
+run_extension() {
+    phpext-shim/test-region.sh
+    run_phpt ${TEST:+"$TEST"}
 }
 run_valgrind() {
     require valgrind
     [[ -z ${TEST:-} ]] || set -- "$TEST"
-    JOBS=$(nproc) phpext-shim/test.sh --valgrind "$@"
+    JOBS=$(nproc) run_phpt --valgrind "$@"
 }
 run_memory() { run_valgrind "${VALGRIND_TESTS[@]/%/.phpt}"; }
 run_all-memory() { run_valgrind; }

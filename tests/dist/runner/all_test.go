@@ -138,9 +138,18 @@ func TestAll_RepeatsStepsThatRunChangedCode(t *testing.T) {
 	}
 }
 
+func TestAll_IgnoresSelectionOfTests(t *testing.T) {
+	c := newCandidate(t)
+	writeFiles(t, c.dir, map[string]string{"bin/race": `test -n "$TEST"`})
+	output, _ := run(t, c.dir, "MAKEFLAGS=i TEST=TestOne tools/ci/test-all.sh race")
+	c.checkRow(output, "race", "FAILED")
+}
+
 func TestAll_RejectsUncommittedChanges(t *testing.T) {
 	c := newCandidate(t)
-	writeFiles(t, c.dir, map[string]string{"composer/new.php": ""})
+	writeFiles(t, c.dir, map[string]string{"bin/race": "touch new.php"})
+	output, _ := c.testAll("race", 1)
+	c.checkRow(output, "race", "FAILED: the checkout changed during the step")
 	if output, executed := c.testAll("", 2); len(executed) > 0 {
 		t.Errorf("executed %v:\n%s", executed, output)
 	}

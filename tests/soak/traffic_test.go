@@ -250,7 +250,7 @@ func (v visit) startVictim(session string) (*victim, error) {
 		Timeout:   harness.Timeout,
 		Transport: &harness.FastCGI{Socket: filepath.Join(p.dir, "fpm.sock"), Docroot: harness.Scripts},
 	}
-	response, err := client.Do(request) //nolint:bodyclose // kill closes it
+	response, err := client.Do(request)
 	if err != nil {
 		return nil, fmt.Errorf("await_kill failed: %w", err)
 	}

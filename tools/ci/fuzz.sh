@@ -1,15 +1,17 @@
 #!/usr/bin/env bash
-# Runs each Go fuzz target for FUZZTIME, then fuzzes the PHP extension with corrupted responses and
-# near cache regions if the extension is built.
+# Runs each Go fuzz target for FUZZTIME, a number of inputs or a duration, then fuzzes the PHP
+# extension with corrupted responses and near cache regions if the extension is built.
 #
-#   FUZZTIME=5s tools/ci/fuzz.sh [DIRECTORY...]
+#   FUZZTIME=10000x tools/ci/fuzz.sh [DIRECTORY...]
 #
 # Go saves a failing input in the package's testdata/fuzz; commit it with the fix. Set
 # COATCHECK_FUZZ_SEED to reproduce a failure of the extension.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 
-readonly fuzztime=${FUZZTIME:-5s}
+# A number of inputs by default. When a duration ends, Go's coordinator can see its own deadline before
+# it has canceled the workers, and then fails the target (golang/go#75804).
+readonly fuzztime=${FUZZTIME:-10000x}
 directories=("$@")
 ((${#directories[@]} > 0)) || directories=(sidecar tests tools)
 

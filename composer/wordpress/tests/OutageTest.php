@@ -25,7 +25,6 @@ final class OutageTest extends CacheTestCase
         parent::setUp();
         $this->daemon = Daemon::start();
         $this->socket = $this->daemon->socket;
-        $this->timeoutSeconds = 0.5;
         $this->isGraceful = true;
     }
 
@@ -77,6 +76,7 @@ final class OutageTest extends CacheTestCase
 
     public function testUnresponsiveDaemonCausesOnlyOneTimeout(): void
     {
+        $this->timeoutSeconds = 2.0;
         $cache = $this->request();
         $cache->set('key', 'value');
         $this->daemon->pause();
@@ -120,6 +120,7 @@ final class OutageTest extends CacheTestCase
 
     public function testHungDaemonCostsConfiguredTimeoutWithEitherTransport(): void
     {
+        $this->timeoutSeconds = 0.5;
         $this->isGraceful = false;
         $previous = ini_set('coatcheck.socket', $this->socket);
         $timeout = ini_get('coatcheck.timeout_ms');

@@ -139,6 +139,18 @@ func TestImports_RespectRestrictedModules(t *testing.T) {
 	}
 }
 
+// Dereferencing a weak pointer, as unique.Make does too, can block until the garbage collector has
+// finished marking. In these packages, it would do so with a shard or a replica locked.
+func TestStoreAndReplicas_UseNoWeakPointers(t *testing.T) {
+	for _, file := range loadSources(t) {
+		holdsSharedLocks := slices.Contains(pure, file.pkg) || file.pkg == "journal" || strings.HasPrefix(file.pkg, "cluster")
+		usesWeakPointers := slices.Contains(file.imports, "weak") || slices.Contains(file.imports, "unique")
+		if holdsSharedLocks && usesWeakPointers {
+			t.Errorf("%s imports weak or unique, which can stall every request for a collection", file.path)
+		}
+	}
+}
+
 func TestPurePackages_HaveNoSideEffects(t *testing.T) {
 	for _, file := range loadSources(t) {
 		if !slices.Contains(pure, file.pkg) {

@@ -1,7 +1,8 @@
 package store
 
 import (
-	"unique"
+	"strings"
+	"sync"
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 )
@@ -28,12 +29,27 @@ func (sh *shard) claimSession(sess *session, c *command.Header) *session {
 	return sess
 }
 
-// setOwner interns the name, so that sessions share its bytes.
-func (sess *session) setOwner(name string) { sess.owner = unique.Make(name) }
+// ownerNames maps each owner's name to the *string that its sessions share. Entries are never
+// removed: they are Unix users, and only a privileged client can supply another name than its own.
+//
+// Package unique does not fit here. Its lookups can block until the garbage collector has finished
+// marking, which takes a second in a large store and would stall the shard or the whole replica.
+var ownerNames sync.Map
+
+func internOwner(name string) *string {
+	shared, found := ownerNames.Load(name)
+	if !found {
+		owned := strings.Clone(name)
+		shared, _ = ownerNames.LoadOrStore(owned, &owned)
+	}
+	return shared.(*string)
+}
+
+func (sess *session) setOwner(name string) { sess.owner = internOwner(name) }
 
 func (sess *session) ownerName() string {
-	if sess.owner == (unique.Handle[string]{}) {
+	if sess.owner == nil {
 		return ""
 	}
-	return sess.owner.Value()
+	return *sess.owner
 }

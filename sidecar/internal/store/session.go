@@ -2,7 +2,6 @@ package store
 
 import (
 	"time"
-	"unique"
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 )
@@ -17,26 +16,26 @@ type session struct {
 	deadline
 	keyspace        *keyspace
 	key             string
-	data            []byte                // nil if the session does not exist
-	expiresAt       int64                 // expiry of data
-	holder          *lockHolder           // current or last holder; nil after release
-	fencingToken    uint64                // of the latest grant; survives release
-	dataRevision    uint64                // revision of the last write
-	firstRevision   uint64                // revision of the write that created the data
-	destroyRevision uint64                // revision of the last destroy, or 0
-	tombstoneUntil  int64                 // expiry of the tombstone, or 0
-	label           *label                // nil if unlabeled
-	owner           unique.Handle[string] // the Unix user that created the session
-	waitersUntil    int64                 // when the last waiter times out; not recorded, as waiters poll
-	lastUse         int64                 // reads update it without a record, so replicas may differ
-	cost            uint32                // estimated memory, as charged
-	labelIndex      uint32                // index into label.sessions
-	lruIndex        uint32                // 1-based index into shard.lru[class], or 0
-	class           command.MemoryClass   // as charged
-	protected       bool                  // see command.ProtectedSessions
-	imported        bool                  // the last write or touch was an import
-	dirty           bool                  // data or label changed since they were last recorded
-	mergeable       bool                  // see command.SessionCommit.Mergeable
+	data            []byte              // nil if the session does not exist
+	expiresAt       int64               // expiry of data
+	holder          *lockHolder         // current or last holder; nil after release
+	fencingToken    uint64              // of the latest grant; survives release
+	dataRevision    uint64              // revision of the last write
+	firstRevision   uint64              // revision of the write that created the data
+	destroyRevision uint64              // revision of the last destroy, or 0
+	tombstoneUntil  int64               // expiry of the tombstone, or 0
+	label           *label              // nil if unlabeled
+	owner           *string             // the Unix user that created the session; see ownerNames
+	waitersUntil    int64               // when the last waiter times out; not recorded, as waiters poll
+	lastUse         int64               // reads update it without a record, so replicas may differ
+	cost            uint32              // estimated memory, as charged
+	labelIndex      uint32              // index into label.sessions
+	lruIndex        uint32              // 1-based index into shard.lru[class], or 0
+	class           command.MemoryClass // as charged
+	protected       bool                // see command.ProtectedSessions
+	imported        bool                // the last write or touch was an import
+	dirty           bool                // data or label changed since they were last recorded
+	mergeable       bool                // see command.SessionCommit.Mergeable
 }
 
 func (sess *session) drop(sh *shard) {

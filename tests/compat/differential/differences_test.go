@@ -227,7 +227,10 @@ func testSizeLimit(t *testing.T, h handler) {
 	startSite(t, h, "", harness.PoolConfig{}).runScript(inflate + `
 		a exit  | 200                            | 200 warning
 		b start | true active id1 {user=eve&large=*} | true active id1 {user=eve}`)
-	startSite(t, h, "[limits]\nmax_frame = '32MiB'", harness.PoolConfig{}).runScript(inflate + `
+	// Through an agent, four daemons copy these 17 MiB, which can take longer than the default timeout
+	// when other tests use the same cores.
+	patient := harness.PoolConfig{Ini: []string{"coatcheck.timeout_ms=30000"}}
+	startSite(t, h, "[limits]\nmax_frame = '32MiB'", patient).runScript(inflate + `
 		a exit  | 200
 		b start | true active id1 {user=eve&large=*}`)
 }

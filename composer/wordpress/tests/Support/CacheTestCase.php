@@ -20,8 +20,10 @@ abstract class CacheTestCase extends TestCase
     protected string $prefix;
     protected string $stateDirectory;
     protected string $socket;
-    protected float $timeoutSeconds = 5.0;
     protected bool $isGraceful = false;
+
+    /** Long enough for the largest batches on a busy machine. Tests of timeouts lower it. */
+    protected float $timeoutSeconds = 60.0;
 
     /** The transport of the most recently created cache. */
     protected CountingTransport $transport;

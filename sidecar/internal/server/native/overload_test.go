@@ -84,7 +84,9 @@ func TestWait_ChargesInputBuffer(t *testing.T) {
 	r.send(wire.AppendRequest(nil, 2, "kv.wait", p("key", name, "version", version, "timeout_ms", 60_000)))
 	check.Eventually(t, "the key is charged", func() bool { return quota.Used() == 2*60_000 })
 	r.send(wire.AppendRequest(nil, 3, "lock.acquire", p("name", name, "token", "w", "wait_ms", 60_000)))
-	check.Eventually(t, "the lock name is charged", func() bool { return quota.Used() == 4*60_000+2+waitCost })
+	check.Eventually(t, "the lock name and the waiter are charged", func() bool {
+		return quota.Used() == 4*60_000+2+waitCost && srv.s.cfg.Tenant.Waiters.Used() == 2
+	})
 	for range 2 {
 		cli.mustFail(wire.Unavailable, "input_buffer", "lock.acquire", "name", name, "token", "w2", "wait_ms", 60_000)
 	}

@@ -1,6 +1,7 @@
 package apps
 
 import (
+	"fmt"
 	"strings"
 	"testing"
 	"time"
@@ -63,7 +64,11 @@ func (w *wordpress) checkQuorumLoss(cluster *harness.Cluster) {
 	for _, server := range cluster.Servers[1:] {
 		server.Start()
 	}
-	w.AwaitMetric("coatcheck_cluster_groups_leaderless", 0)
+	// A flush reaches every group. The leaderless gauge does not count those that are holding an election.
+	harness.Eventually(w.t, harness.Timeout, "every group has a leader", func() (bool, string) {
+		_, err := w.Call("kv.flush", "bucket", "unused")
+		return err == nil, fmt.Sprint(err)
+	})
 	w.mustRunWP("coatcheck", "flush")
 	b.expectBody("/?probe=option&name=probe_0", "during-outage")
 	w.awaitPersistentCache()

@@ -8,7 +8,7 @@ import (
 )
 
 func TestLaravel_RootCommandEndsSessionsOfUser(t *testing.T) {
-	check.RequireRoot(t, "to run Artisan as another user than the pool")
+	check.RequireRoot(t, "run Artisan as another user than the pool")
 	forEachTransport(t, siteConfig{app: "laravel", workers: 1}, func(t *testing.T, s *site) {
 		signIn := func(user string) *browser {
 			b := s.newBrowser()

@@ -23,7 +23,7 @@ func TestMain(m *testing.M) { os.Exit(harness.Main(m)) }
 
 // copyPackages copies the Composer packages and the code that the applications share, once.
 var copyPackages = sync.OnceValue(func() error {
-	for _, name := range []string{"composer", "tests/compat/packages", "tests/compat/apps/shared"} {
+	for _, name := range []string{"composer", "tests/compat/packages", "tests/compat/apps/shared", "tests/compat/apps/symfony"} {
 		if err := os.CopyFS(filepath.Join(harness.Dir, name), os.DirFS(filepath.Join(harness.Root, name))); err != nil {
 			return err
 		}

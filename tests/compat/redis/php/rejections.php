@@ -93,7 +93,7 @@ $clients = [
     },
     'Predis' => static function (array $commands) use ($socket): array {
         $predis = connect_predis($socket);
-        return array_map(static fn (array $command) => $predis->executeCommand(new Predis\Command\RawCommand($command)), $commands);
+        return array_map(static fn (array $command) => $predis->executeCommand(Predis\Command\RawCommand::create(...$command)), $commands);
     },
 ];
 foreach ($clients as $client => $send) {

@@ -118,7 +118,8 @@ func (p gcPolicy) softLimit(h heapUsage) int64 {
 // excessFragmentation returns the unused memory that the store should make up for. The slots that
 // the last collection freed do not count, because they are about to be reused.
 func (p gcPolicy) excessFragmentation(h heapUsage) int64 {
-	return max(0, h.unused-p.headroom(h)-max(p.storeLimit/16, minToleratedFragmentation))
+	collected := max(p.headroom(h), h.live*int64(p.minPercent)/100)
+	return max(0, h.unused-collected-max(p.storeLimit/16, minToleratedFragmentation))
 }
 
 // gcTuner adapts the garbage collector to the size of the store.

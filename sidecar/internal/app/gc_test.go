@@ -21,3 +21,19 @@ func TestGCPolicy_ServerCollectsLessOftenWithinSizingRule(t *testing.T) {
 		t.Errorf("server soft limit = %d, want %d, and below twice the store's limit", got, want)
 	}
 }
+
+func TestGCPolicy_DoesNotMistakeCollectedGarbageForFragmentation(t *testing.T) {
+	const limit = 1 << 30
+	for _, role := range []config.Cluster{{}, {Role: config.RoleServer}} {
+		policy := newGCPolicy(limit, role)
+		heap := heapUsage{live: limit, scannable: limit / 10}
+		heap.unused = heap.live * int64(policy.percent(heap)) / 100
+		if got := policy.excessFragmentation(heap); got != 0 {
+			t.Errorf("role %q: the garbage of one cycle counts as %d bytes of fragmentation", role.Role, got)
+		}
+		heap.unused += limit / 4
+		if got := policy.excessFragmentation(heap); got < limit/8 {
+			t.Errorf("role %q: only %d of %d bytes count as fragmentation", role.Role, got, limit/4)
+		}
+	}
+}

@@ -61,7 +61,7 @@ func startSite(t *testing.T, cfg siteConfig) *site {
 	if cfg.cluster != nil {
 		s.Daemon = cfg.cluster.StartAgent(settings)
 	} else {
-		s.Daemon = harness.StartDaemonOrAgent(t, settings)
+		s.Daemon = harness.StartDaemon(t, settings)
 	}
 	s.app = installApp(t, cfg.app)
 	s.startPool(s.Dir)

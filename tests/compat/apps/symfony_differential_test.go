@@ -25,7 +25,7 @@ func TestSymfony_MatchesRedisDrivers(t *testing.T) {
 	want := runSymfonyScenarios(t, startSite(t, siteConfig{app: "symfony", env: env}))
 
 	deployments := map[string][]siteConfig{"stream": {{}}, "extension": {{extension: true}}}
-	if os.Getenv("COATCHECK_TEST_AGENT") != "" {
+	if harness.IsAgentRun() {
 		cluster := harness.StartCluster(t, "")
 		deployments = map[string][]siteConfig{"agents": {{cluster: cluster, extension: true}, {cluster: cluster}}}
 	}

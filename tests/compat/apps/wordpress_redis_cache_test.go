@@ -48,7 +48,7 @@ var redisCacheQueries = map[string]int{
 // checkAgainstRedisCache operates a site on two hosts that share one daemon, or have an agent each.
 func (s wordpressFixture) checkAgainstRedisCache(t *testing.T) {
 	cfg := siteConfig{extension: true, workers: 1}
-	if os.Getenv("COATCHECK_TEST_AGENT") != "" {
+	if harness.IsAgentRun() {
 		cfg.cluster = harness.StartCluster(t, "")
 	}
 	a, b := s.startTwoHosts(t, "operations", cfg)

@@ -53,7 +53,7 @@ func TestWordPress(t *testing.T) {
 		},
 		"differential": func(t *testing.T) {
 			cfg := siteConfig{extension: true}
-			if os.Getenv("COATCHECK_TEST_AGENT") != "" {
+			if harness.IsAgentRun() {
 				cfg.cluster = harness.StartCluster(t, "")
 			}
 			fixture.startSiteWith(t, "differential", cfg).checkDifferential()

@@ -146,7 +146,7 @@ func startSite(t *testing.T, h handler, settings string, pools ...harness.PoolCo
 	site := &deployment{name: string(h)}
 	var daemon *harness.Daemon
 	if h != files {
-		daemon = harness.StartDaemonOrAgent(t, daemonSettings+settings)
+		daemon = harness.StartDaemon(t, daemonSettings+settings)
 		site.nodes = slices.Repeat([]*harness.Daemon{daemon}, len(pools))
 	}
 	dir := newSharedDir(t)
@@ -240,7 +240,7 @@ func testOpenBasedir(t *testing.T, h handler) {
 	dir := newSharedDir(t)
 	restricted := harness.PoolConfig{Workers: 1, Ini: []string{"open_basedir=" + docroot() + ":" + harness.Dir + "/composer:" + harness.Dir + "/tests"}}
 	if h != files {
-		daemon := harness.StartDaemonOrAgent(t, daemonSettings)
+		daemon := harness.StartDaemon(t, daemonSettings)
 		expectCount(t, startPool(t, h, daemon, harness.PoolConfig{Workers: 1}), "id", 1, savePath(dir))
 		expectCount(t, startPool(t, h, daemon, restricted), "id", 2, savePath("unix://?prefix="+dir))
 		return

@@ -185,7 +185,7 @@ func uintFromEnv(t *testing.T, name string, fallback uint64) uint64 {
 func startDeployments(t *testing.T) (reference *deployment, candidates []*deployment) {
 	php := harness.PoolConfig{Workers: 4, Ini: []string{"session.save_path=" + newSharedDir(t)}}
 	reference = &deployment{name: "files", pools: []*harness.Pool{startPool(t, files, nil, php)}}
-	standalone := []*harness.Daemon{harness.StartDaemonOrAgent(t, daemonSettings)}
+	standalone := []*harness.Daemon{harness.StartDaemon(t, daemonSettings)}
 	cluster := harness.StartCluster(t, daemonSettings)
 	clustered := []*harness.Daemon{cluster.StartAgent("socket_mode = '0666'\n"), cluster.StartAgent(daemonSettings), cluster.Servers[0]}
 	for _, nodes := range [][]*harness.Daemon{standalone, clustered} {

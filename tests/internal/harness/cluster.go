@@ -34,12 +34,19 @@ func StartCluster(t testing.TB, settings string) *Cluster {
 // StartDelayedCluster is like StartCluster, and delays peer traffic in each direction.
 func StartDelayedCluster(t testing.TB, settings string, delay time.Duration) *Cluster {
 	t.Helper()
+	c := newCluster(t, delay)
+	c.launchServers(settings)
+	return c
+}
+
+// newCluster prepares the servers without starting them.
+func newCluster(t testing.TB, delay time.Duration) *Cluster {
+	t.Helper()
 	c := &Cluster{
 		t: t, secret: filepath.Join(NewDir(t), "secret"),
 		network: fmt.Sprintf("127.%d.%d", 192+os.Getpid()%63, (int64(os.Getpid()/63)+clusterCount.Add(1))%256),
 	}
 	Must(t, os.WriteFile(c.secret, []byte(strings.Repeat("test secret ", 4)), 0o600))
-	bootstrap := []string{"cluster", "bootstrap", "--wait", Timeout.String()}
 	for n := 1; n <= 3; n++ {
 		name := fmt.Sprint("server", n)
 		host := fmt.Sprint(c.network, ".", n)
@@ -50,27 +57,43 @@ func StartDelayedCluster(t testing.TB, settings string, delay time.Duration) *Cl
 			peerBind = host + ":7948"
 			ServeDelayed(t, l, delay, func() (net.Conn, error) { return net.Dial("tcp", peerBind) })
 		}
-		server := c.newNode("server", settings)
+		server := c.newNode("server", "")
 		server.Env = append(server.Env, "COATCHECK_DATA=DIR/data", "COATCHECK_CLUSTER_NAME="+name,
 			"COATCHECK_CLUSTER_BIND="+host+":7946", "COATCHECK_CLUSTER_ADVERTISE="+host+":7946",
 			"COATCHECK_CLUSTER_PEER_BIND="+peerBind, "COATCHECK_CLUSTER_PEER_ADVERTISE="+host+":7947",
 			"COATCHECK_CLUSTER_JOIN="+c.network+".1:7946")
-		server.Launch()
 		t.Cleanup(server.Kill) // a graceful stop would wait for a leadership transfer
-		server.AwaitLog("journal replayed")
 		c.Servers = append(c.Servers, server)
-		bootstrap = append(bootstrap, name)
-	}
-	cmd := exec.Command(Binary, append(bootstrap, "--socket", c.Servers[0].Socket())...)
-	if output, err := cmd.CombinedOutput(); err != nil {
-		t.Fatalf("bootstrap the cluster: %v: %s", err, output)
 	}
 	return c
 }
 
+// launchServers launches the servers that are not running. The first call also bootstraps them.
+func (c *Cluster) launchServers(settings string) {
+	c.t.Helper()
+	isNew := c.Servers[0].Process == nil
+	for _, server := range c.Servers {
+		server.Settings = settings
+		if !server.Running() {
+			server.Launch()
+		}
+		if isNew {
+			server.AwaitLog("journal replayed")
+		}
+	}
+	if !isNew {
+		return
+	}
+	cmd := exec.Command(Binary, "cluster", "bootstrap", "--wait", Timeout.String(), "server1", "server2", "server3",
+		"--socket", c.Servers[0].Socket())
+	if output, err := cmd.CombinedOutput(); err != nil {
+		c.t.Fatalf("bootstrap the cluster: %v: %s", err, output)
+	}
+}
+
 // newNode configures the cluster through the environment, so that tests can append to Settings.
 func (c *Cluster) newNode(role, settings string) *Daemon {
-	d := NewDaemon(c.t, settings)
+	d := newDaemon(c.t, settings)
 	d.Env = []string{"COATCHECK_CLUSTER_ROLE=" + role, "COATCHECK_CLUSTER_SECRET_FILE=" + c.secret}
 	d.Env = append(d.Env, "COATCHECK_CLUSTER_PROBATION=500ms") // other tests starve these nodes of CPU at times
 	return d
@@ -79,6 +102,7 @@ func (c *Cluster) newNode(role, settings string) *Daemon {
 // NewAgent prepares an agent without starting it.
 func (c *Cluster) NewAgent(settings string) *Daemon {
 	agent := c.newNode("agent", settings)
+	agent.Cluster = c
 	agent.Env = append(agent.Env, fmt.Sprintf("COATCHECK_CLUSTER_SERVERS=%[1]s.1:7947,%[1]s.2:7947,%[1]s.3:7947", c.network))
 	return agent
 }
@@ -99,14 +123,4 @@ func (c *Cluster) BreakQuorum(agent *Daemon) {
 	c.Servers[1].Kill()
 	c.Servers[2].Kill()
 	agent.AwaitMetric("coatcheck_cluster_groups_leaderless", groups)
-}
-
-// StartDaemonOrAgent is like StartDaemon. If COATCHECK_TEST_AGENT is set, as by make test SUITE=agents,
-// the daemon is an agent of a new cluster whose servers have the same settings.
-func StartDaemonOrAgent(t testing.TB, settings string) *Daemon {
-	t.Helper()
-	if os.Getenv("COATCHECK_TEST_AGENT") == "" {
-		return StartDaemon(t, settings)
-	}
-	return StartCluster(t, settings).StartAgent(settings)
 }

@@ -11,6 +11,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"syscall"
@@ -30,14 +31,29 @@ type Daemon struct {
 	Env      []string // extra environment variables; DIR expands to Dir
 	Wrapper  []string // optional command prefix, such as nsenter
 	User     uint32   // UID to run as; zero means the current user
+	Cluster  *Cluster // nil unless the daemon is an agent
 
 	t               testing.TB
 	inheritedSocket *os.File // non-nil with socket activation
+	ownsCluster     bool     // the agent and its servers stand in for one daemon
 }
 
 // NewDaemon prepares a daemon without starting it. The client socket is DIR/s and the admin socket
 // is DIR/admin; settings is appended to the configuration file.
+//
+// If [IsAgentRun], the daemon is an agent that starts and is killed together with three servers of
+// its own. They get all of its Settings, and the agent gets those that do not configure the store.
 func NewDaemon(t testing.TB, settings string) *Daemon {
+	t.Helper()
+	if !IsAgentRun() {
+		return newDaemon(t, settings)
+	}
+	agent := newCluster(t, 0).NewAgent(settings)
+	agent.ownsCluster = true
+	return agent
+}
+
+func newDaemon(t testing.TB, settings string) *Daemon {
 	t.Helper()
 	d := &Daemon{t: t, Dir: NewDir(t), Settings: settings}
 	t.Cleanup(func() {
@@ -79,9 +95,14 @@ func SocketGroupSetting() string {
 // Launch starts the daemon without waiting for readiness.
 func (d *Daemon) Launch() {
 	d.t.Helper()
+	settings := d.Settings
+	if d.ownsCluster {
+		d.Cluster.launchServers(settings)
+		settings = removeStoreSettings(d.t, settings)
+	}
 	expandDir := func(text string) string { return strings.ReplaceAll(text, "DIR", d.Dir) }
 	file := d.Path("coatcheck.toml")
-	Must(d.t, os.WriteFile(file, []byte(expandDir("socket = 'DIR/s'\nadmin = 'unix:DIR/admin'\n"+d.Settings)), 0o644))
+	Must(d.t, os.WriteFile(file, []byte(expandDir("socket = 'DIR/s'\nadmin = 'unix:DIR/admin'\n"+settings)), 0o644))
 	command := append(append([]string{}, d.Wrapper...), cmp.Or(d.Binary, Binary), "serve", "--config", file)
 	if d.inheritedSocket != nil {
 		command = append([]string{"sh", "-c", `LISTEN_FDS=1 LISTEN_PID=$$ exec "$0" "$@"`}, command...)
@@ -111,6 +132,21 @@ func (d *Daemon) Start() {
 		status, body := d.TryAdminGet("/readyz")
 		return status == http.StatusOK, body
 	})
+}
+
+// Kill sends SIGKILL to the daemon, and to its servers if it has its own, and waits until they exit.
+func (d *Daemon) Kill() {
+	nodes := []*Daemon{d}
+	if d.ownsCluster {
+		nodes = append(nodes, d.Cluster.Servers...)
+	}
+	nodes = slices.DeleteFunc(nodes, func(node *Daemon) bool { return !node.Running() })
+	for _, node := range nodes {
+		node.Signal(syscall.SIGKILL)
+	}
+	for _, node := range nodes {
+		<-node.exited
+	}
 }
 
 // Restart stops the daemon gracefully and starts it again.

@@ -14,6 +14,7 @@
 // Processes are stopped during test cleanup, and their log tails are printed if the test failed. A
 // daemon crash fails the test.
 //
+// COATCHECK_TEST_AGENT=1 runs the same test through an agent of three servers; see [NewDaemon].
 // COATCHECK_TEST_RACE=1 builds the daemon with the race detector. MODULES_DIR selects another build
 // of the extension, and COATCHECK_TEST_DAEMON a daemon that is already built.
 package harness

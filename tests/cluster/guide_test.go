@@ -77,6 +77,41 @@ func (h *guideHost) follow(commands string) string {
 	return string(output)
 }
 
+// configure edits the configuration as a reader would: each setting of a TOML block replaces its line
+// in the same table, which may be commented out.
+func (h *guideHost) configure(block string) {
+	t := h.cluster.t
+	t.Helper()
+	content, err := os.ReadFile(h.Path("coatcheck.toml"))
+	harness.Must(t, err)
+	lines := strings.Split(string(content), "\n")
+	positions := locateSettings(lines)
+	settings := strings.Split(h.localize.Replace(block), "\n")
+	for name, i := range locateSettings(settings) {
+		position, ok := positions[name]
+		if !ok {
+			t.Fatalf("the packaged configuration has no line for %s", name)
+		}
+		lines[position] = settings[i]
+	}
+	harness.Must(t, os.WriteFile(h.Path("coatcheck.toml"), []byte(strings.Join(lines, "\n")), 0o644))
+}
+
+// locateSettings returns the index of each setting's line, by table and key.
+func locateSettings(lines []string) map[string]int {
+	positions := make(map[string]int)
+	table := ""
+	for i, line := range lines {
+		line = strings.TrimPrefix(line, "#")
+		if strings.HasPrefix(line, "[") {
+			table = line
+		} else if key, _, ok := strings.Cut(line, " = "); ok {
+			positions[table+key] = i
+		}
+	}
+	return positions
+}
+
 func (h *guideHost) copyFrom(other *guideHost, names ...string) {
 	for _, name := range names {
 		if h != other {
@@ -97,33 +132,41 @@ func TestGuide_SetsUpClusterAndCertificatesOnPackagedConfiguration(t *testing.T)
 	}
 	first, agent := hosts[0], hosts[3]
 
-	steps := guideBlocks(t, "cluster.md", "Three servers", 4)
+	steps := guideBlocks(t, "cluster.md", "Three servers", 5)
 	first.follow(steps[0])
 	for i, h := range hosts[:3] {
 		h.copyFrom(first, "cluster.secret")
-		h.follow(strings.Replace(steps[1], "address=10.0.0.1", fmt.Sprint("address=10.0.0.", i+1), 1))
+		h.configure(strings.ReplaceAll(steps[1], `= "10.0.0.1`, fmt.Sprint(`= "10.0.0.`, i+1)))
+		h.follow(steps[2])
 	}
-	for line := range strings.Lines(steps[2]) {
+	for line := range strings.Lines(steps[3]) {
 		if command, ok := strings.CutPrefix(line, "$ "); ok {
 			hosts[2].follow(command) // it has only just been started
 		}
 	}
-	if got := first.follow(steps[3]); !strings.Contains(got, "ready") {
+	if got := first.follow(steps[4]); !strings.Contains(got, "ready") {
 		t.Errorf("the health check returned %q", got)
 	}
 	agent.copyFrom(first, "cluster.secret")
-	agent.follow(guideBlocks(t, "cluster.md", "Servers plus agents", 1)[0])
+	steps = guideBlocks(t, "cluster.md", "Servers plus agents", 2)
+	agent.configure(steps[0])
+	agent.follow(steps[1])
 	agent.callWithRetry("kv.set", "key", "k", "value", "v")
 
-	steps = guideBlocks(t, "cluster-credentials.md", "Certificates", 4)
+	steps = guideBlocks(t, "cluster-credentials.md", "Certificates", 6)
 	first.follow(steps[0])
 	for _, h := range hosts {
 		first.follow(strings.ReplaceAll(steps[1], "web1", h.name))
 		h.copyFrom(first, "ca.pem", h.name+".pem", h.name+"-key.pem")
 	}
-	for _, commands := range []string{steps[2], steps[3], strings.ReplaceAll(steps[3], "present", "require")} {
+	for _, round := range []struct{ settings, commands string }{
+		{settings: steps[2], commands: steps[3]},
+		{settings: steps[4], commands: steps[5]},
+		{settings: strings.ReplaceAll(steps[4], "present", "require"), commands: steps[5]},
+	} {
 		for _, h := range hosts {
-			h.follow(strings.ReplaceAll(commands, "web1", h.name))
+			h.configure(strings.ReplaceAll(round.settings, "web1", h.name))
+			h.follow(strings.ReplaceAll(round.commands, "web1", h.name))
 			// The nodes that have taken the step work with those that have not.
 			h.callWithRetry("kv.get", "key", "k")
 			agent.awaitCLI("0 leaderless, 0 under-replicated", "members")

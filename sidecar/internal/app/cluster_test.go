@@ -512,7 +512,7 @@ func TestCluster_DocumentedConfigWorks(t *testing.T) {
 	for i, original := range tc.cfgs {
 		var text strings.Builder
 		for line := range strings.Lines(readGuideConfig(t, original.Cluster.Role)) {
-			line = strings.ReplaceAll(line, "$address", fmt.Sprint("10.0.0.", i+1))
+			line = strings.ReplaceAll(line, `= "10.0.0.1`, fmt.Sprint(`= "10.0.0.`, i+1))
 			text.WriteString(strings.NewReplacer("10.0.0.", tc.network+".", "/etc/coatcheck/cluster.secret", tc.secret).Replace(line))
 		}
 		file := filepath.Join(filepath.Dir(original.Socket), "coatcheck.toml")

@@ -15,10 +15,10 @@ export PATH := $(CURDIR)/bin/toolchain:$(PATH)
 help: ## List the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-17s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
-run: ## Build and serve the demo on http://127.0.0.1:8131
+run: ## Build and serve the demo on http://127.0.0.1:8131; CLUSTER=1 runs it on a cluster
 	tools/dev/install.sh build run
 	$(MAKE) build ext
-	tools/demo/run.sh
+	tools/demo/run.sh $(if $(filter 1,$(CLUSTER)),--cluster)
 
 test: ## Install dependencies, build, and run the quick tests, or those in SUITE=name (SUITE=list)
 	tools/ci/test.sh --prepare $(SUITE)

@@ -1,12 +1,14 @@
 package browser
 
 import (
+	"fmt"
 	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"regexp"
 	"strings"
+	"syscall"
 	"testing"
 
 	"github.com/coatcheck/coatcheck/tests/internal/harness"
@@ -21,9 +23,16 @@ func findFreeAddress(t *testing.T, host string) string {
 	return l.Addr().String()
 }
 
-// startDemo runs the script of `make run` in a tree that has the binaries under test. It returns the
-// addresses that the script prints.
-func startDemo(t *testing.T) (demoURL, statusURL string) {
+// demo is a running tools/demo/run.sh, with the addresses that it has printed.
+type demo struct {
+	*harness.Process
+	url, statusURL string
+	tempDir        string
+}
+
+// launchDemo runs the script of `make run` in a tree that has the binaries under test. The script leads
+// a process group, as it would in a terminal. A nil user is the current one.
+func launchDemo(t *testing.T, user *syscall.Credential, args ...string) *demo {
 	t.Helper()
 	harness.RequirePHP(t)
 	check.RequireProgram(t, "nginx")
@@ -33,17 +42,53 @@ func startDemo(t *testing.T) (demoURL, statusURL string) {
 		harness.Must(t, os.MkdirAll(filepath.Join(root, filepath.Dir(path)), 0o755))
 		harness.Must(t, os.Symlink(target, filepath.Join(root, path)))
 	}
-	cmd := exec.Command(filepath.Join(root, "tools/demo/run.sh"))
+	cmd := exec.Command(filepath.Join(root, "tools/demo/run.sh"), args...)
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Credential: user}
+	tempDir := harness.NewDir(t)
+	if user != nil {
+		harness.Must(t, os.Chown(tempDir, int(user.Uid), int(user.Gid)))
+	}
 	// Outgoing connections use 127.0.0.1, so they cannot take these ports in the meantime.
 	cmd.Env = append(harness.Environment(), "DEMO_HTTP="+findFreeAddress(t, "127.0.0.2"), "DEMO_ADMIN="+findFreeAddress(t, "127.0.0.3"))
-	demo := harness.StartProcess(t, filepath.Join(root, "demo.log"), cmd)
+	cmd.Env = append(cmd.Env, "TMPDIR="+tempDir, fmt.Sprintf("DEMO_PEERS=127.0.%d.4:8133", os.Getpid()%256))
+	process := harness.StartProcess(t, filepath.Join(root, "demo.log"), cmd)
+	return &demo{Process: process, tempDir: tempDir}
+}
+
+// startDemo is like launchDemo, and waits until the script has printed its addresses.
+func startDemo(t *testing.T, user *syscall.Credential, args ...string) *demo {
+	t.Helper()
+	d := launchDemo(t, user, args...)
 	announcement := regexp.MustCompile(`open (http://\S+) \(status page: (http://\S+)\)`)
 	var urls []string
 	harness.Eventually(t, harness.Timeout, "the demo prints its addresses", func() (bool, string) {
-		urls = announcement.FindStringSubmatch(demo.Log())
-		return urls != nil, demo.Tail()
+		urls = announcement.FindStringSubmatch(d.Log())
+		return urls != nil, d.Tail()
 	})
-	return urls[1], urls[2]
+	d.url, d.statusURL = urls[1], urls[2]
+	return d
+}
+
+func TestDemo_StopsWhilePHPIsStarting(t *testing.T) {
+	// As php-config, the script names itself as php-fpm, which never installs its signal handlers.
+	const script = `#!/bin/sh
+case $1 in
+    --version) echo 0.0 ;;
+    --prefix) echo "${0%/sbin/*}" ;;
+    --nodaemonize) echo php-fpm is starting; exec sleep 100 ;;
+esac
+`
+	fpm := filepath.Join(harness.NewDir(t), "sbin/php-fpm0.0")
+	harness.Must(t, os.Mkdir(filepath.Dir(fpm), 0o755))
+	harness.Must(t, os.WriteFile(fpm, []byte(script), 0o755))
+	harness.RequirePHP(t) // caches the real php-fpm for the other tests
+	t.Setenv("PHP_CONFIG", fpm)
+	d := launchDemo(t, nil)
+	d.awaitOutput(t, "php-fpm is starting")
+	harness.Must(t, syscall.Kill(-d.PID(), syscall.SIGINT))
+	if code, _ := d.Wait(); code != 0 {
+		t.Errorf("the demo exited with %d, want 0", code)
+	}
 }
 
 func TestDemo_AnnouncesPagesWithTheSameLook(t *testing.T) {
@@ -51,13 +96,13 @@ func TestDemo_AnnouncesPagesWithTheSameLook(t *testing.T) {
 		const s = getComputedStyle(document.querySelector(selector));
 		return [s.color, s.backgroundColor, s.fontFamily, s.fontSize, s.borderRadius];
 	}) + document.querySelector('h1 img').naturalWidth`
-	demoURL, statusURL := startDemo(t)
-	p := openTab(t, demoURL)
+	d := startDemo(t, nil)
+	p := openTab(t, d.url)
 	p.waitForText("Your session")
 	p.assertReadable()
 	demoLook := p.evaluate(look)
 
-	p.navigate(statusURL)
+	p.navigate(d.statusURL)
 	p.waitForText("No problems detected.")
 	if statusLook := p.evaluate(look); statusLook != demoLook {
 		t.Errorf("the status page looks like %s, and the demo like %s", statusLook, demoLook)
@@ -65,9 +110,26 @@ func TestDemo_AnnouncesPagesWithTheSameLook(t *testing.T) {
 	p.assertNoConsoleErrors()
 }
 
+func TestDemo_KeepsSettingsInOnePiece(t *testing.T) {
+	const countLines = `[...document.querySelectorAll('.card code')].map((code) => {
+		const text = code.lastChild;
+		const range = new Range();
+		range.selectNodeContents(text);
+		range.setStart(text, text.data.indexOf('session_locking='));
+		return range.getClientRects().length;
+	})`
+	p := openTab(t, startDemo(t, nil).url)
+	for width := int64(320); width <= 1100; width += 60 {
+		p.resize(width)
+		if lines := p.evaluate(countLines); lines != "1,1,1" {
+			t.Errorf("at %d pixels, the settings take %s lines, want one each", width, lines)
+		}
+	}
+}
+
 func TestDemo_ReportFindsSlowRoute(t *testing.T) {
-	demoURL, statusURL := startDemo(t)
-	p := openTab(t, demoURL)
+	d := startDemo(t, nil)
+	p := openTab(t, d.url)
 	p.clickAndWaitForLoad(`a[href="/contention.php"]`)
 	p.waitForText("No request has waited yet.")
 	p.clickAndWaitForLoad("#send")
@@ -84,6 +146,6 @@ func TestDemo_ReportFindsSlowRoute(t *testing.T) {
 	if bars := p.evaluate("document.querySelectorAll('rect.work').length"); bars != "5" {
 		t.Errorf("the timeline has %s requests, want 5", bars)
 	}
-	p.navigate(statusURL)
+	p.navigate(d.statusURL)
 	p.waitForText(suggestion)
 }

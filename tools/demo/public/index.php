@@ -20,6 +20,7 @@ if (!startSession('on')) {
 $_SESSION['visits'] = ($_SESSION['visits'] ?? 0) + 1;
 $visits = $_SESSION['visits'];
 $results = $_SESSION['results'] ?? [];
+$host = getenv('COATCHECK_DEMO_HOST'); // false unless the demo runs on a cluster
 $lock = coatcheck_session_info() ?? [];
 // Release the lock before rendering so that the visitor's next request does not wait.
 session_write_close();
@@ -48,8 +49,27 @@ session_write_close();
             <?= renderStat('Visits', (string) $visits, 'counted in $_SESSION') ?>
             <?= renderStat('Fencing token', number_format($lock['fencing_token'] ?? 0, 0, '', ' '), 'increases with every lock') ?>
             <?= renderStat('Lock wait', ($lock['waited_ms'] ?? 0) . ' ms', 'for this request') ?>
+            <?= $host === false ? '' : renderStat('Web host', $host, 'answered this request') ?>
         </dl>
     </section>
+
+    <?php if ($host !== false) : ?>
+        <section aria-labelledby="cluster">
+            <h2 id="cluster">Kill a server</h2>
+            <p>Two web hosts keep incrementing one counter in a session, which three servers replicate.
+                Kill a server with a command that <code>make run</code> printed. If it was the session’s leader,
+                counting pauses until the others have elected a new one.</p>
+            <article class="card" id="counter">
+                <dl>
+                    <div><dt>Count</dt><dd id="count">0</dd></div>
+                    <div><dt>Failed requests</dt><dd id="failed">0</dd></div>
+                    <div><dt>Longest pause</dt><dd id="pause">0 ms</dd></div>
+                </dl>
+                <p><strong id="accuracy">Counting has not started.</strong> <span id="hosts"></span></p>
+            </article>
+            <script src="/counter.js" type="module"></script>
+        </section>
+    <?php endif ?>
 
     <section aria-labelledby="scenario">
         <h2 id="scenario">Twenty concurrent requests</h2>

@@ -30,7 +30,7 @@ function renderStat(string $name, string $value, string $note): string
 function renderCard(string $locking, string $title, ?array $result): string
 {
     return sprintf(
-        '<article class="card" id="%1$s"><h3>%2$s</h3><p><code>coatcheck.session_locking=%3$s</code></p>%4$s
+        '<article class="card" id="%1$s"><h3>%2$s</h3><p><code>coatcheck.<wbr>session_locking=%3$s</code></p>%4$s
         <form method="post" action="/fanout.php"><input type="hidden" name="locking" value="%1$s">
         <button>Send 20 requests</button></form></article>',
         $locking,

@@ -21,7 +21,7 @@ const (
 	// initialBufferSize is large enough for most requests.
 	initialBufferSize = 4 << 10
 	// FlushSize is the number of buffered response bytes at which a protocol should flush before it
-	// executes the next request. Larger buffers are not reused.
+	// executes the next request. Larger output buffers are not reused.
 	FlushSize = 64 << 10
 )
 
@@ -63,6 +63,7 @@ type Conn struct {
 	readErr      error                 // result of readOnce
 	in           []byte                // unconsumed input; starts at a request boundary
 	pooled       *buffers              // nil while idle
+	largeInput   *[]byte               // backs in if that is from Server.largeInputs
 	expected     int                   // size of the partial request, or 0 if unknown
 	reserved     int                   // size of the partial request once its quota is reserved, or 0
 	retained     int                   // request bytes that the protocol stores outside in
@@ -72,7 +73,7 @@ type Conn struct {
 	writeMu      sync.Mutex            // serializes writes
 }
 
-// buffers is a pooled pair of input and output buffers.
+// buffers is a pooled pair of input and output buffers of at most FlushSize bytes each.
 type buffers struct{ in, out []byte }
 
 // NewConn wraps nc in a Conn that has no tenant yet. nc must implement [syscall.Conn].
@@ -230,8 +231,25 @@ func (c *Conn) growInput() error {
 	if err := c.chargeInput(size - FlushSize); err != nil {
 		return err
 	}
-	c.in = append(make([]byte, 0, size), c.in...)
+	outgrown := c.largeInput
+	c.largeInput = c.server.largeInputs.get(size)
+	if c.largeInput != nil {
+		c.in = append((*c.largeInput)[:0:size], c.in...)
+	} else {
+		c.in = append(make([]byte, 0, size), c.in...)
+	}
+	c.server.largeInputs.put(outgrown)
+	if size <= FlushSize {
+		c.pooled.in = c.in[:0]
+	}
 	return nil
+}
+
+// releaseLargeInput discards the input, and returns to the small buffer.
+func (c *Conn) releaseLargeInput() {
+	c.server.largeInputs.put(c.largeInput)
+	c.largeInput = nil
+	c.in = c.pooled.in
 }
 
 // prepareToBlock runs before waiting for input. It releases the buffers of an idle connection,
@@ -243,6 +261,9 @@ func (c *Conn) prepareToBlock() error {
 		c.releaseBuffers()
 	} else if c.PartialSince.IsZero() {
 		c.PartialSince = time.Now()
+	}
+	if cap(c.in) > FlushSize {
+		c.pooled.in = nil // no quota covers it
 	}
 	if err := c.chargeInput(cap(c.in) - initialBufferSize); err != nil {
 		return err
@@ -281,8 +302,9 @@ func (c *Conn) chargeInput(bufferBytes int) error {
 }
 
 func (c *Conn) releaseBuffers() {
-	if c.pooled != nil && cap(c.in) <= FlushSize {
-		*c.pooled = buffers{in: c.in[:0], out: c.Out[:0]}
+	if c.pooled != nil {
+		c.releaseLargeInput()
+		c.pooled.out = c.Out[:0]
 		c.server.buffers.Put(c.pooled)
 	}
 	c.pooled = nil
@@ -297,7 +319,7 @@ func (c *Conn) serveInput() error {
 	case consumed == 0:
 		return err
 	case consumed == len(c.in) && cap(c.in) > FlushSize:
-		c.in = nil
+		c.releaseLargeInput()
 	default:
 		remaining := copy(c.in, c.in[consumed:])
 		c.in = c.in[:remaining]

@@ -38,10 +38,11 @@ type Server struct {
 	// Context is the parent context of blocked requests. It is canceled when draining times out.
 	Context context.Context
 
-	cancel    context.CancelFunc // cancels Context
-	buffers   sync.Pool          // of *buffers
-	lingering atomic.Int32       // connections in lingerAndClose
-	unread    unreadFiles
+	cancel      context.CancelFunc // cancels Context
+	buffers     sync.Pool          // of *buffers
+	largeInputs largeInputPool
+	lingering   atomic.Int32 // connections in lingerAndClose
+	unread      unreadFiles
 
 	mu     sync.Mutex
 	conns  map[*Conn]struct{} // guarded by mu

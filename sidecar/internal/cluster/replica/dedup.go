@@ -120,7 +120,7 @@ func (c *responseCache) storeReplicated(r *replicapb.CachedResponse) {
 }
 
 // applyOnce applies a command that has a request ID, or returns the response to an earlier attempt.
-func (g *group) applyOnce(c command.Command) (r command.Result, err error) {
+func (g *gate) applyOnce(c command.Command) (r command.Result, err error) {
 	id := c.Head().RequestID
 	c.Head().Yield = nil // yielding would block the whole group
 	g.pending.runAtomically(func() {
@@ -139,7 +139,7 @@ func (g *group) applyOnce(c command.Command) (r command.Result, err error) {
 	return r, err
 }
 
-func (g *group) cacheResponse(c command.Command, r command.Result) {
+func (g *gate) cacheResponse(c command.Command, r command.Result) {
 	id := c.Head().RequestID
 	cached := cachedResponse{client: id.Client, seq: id.Seq}
 	if command.ResponseSize(c, r) <= maxCachedResponseBytes {
@@ -153,7 +153,7 @@ func (g *group) cacheResponse(c command.Command, r command.Result) {
 
 // applyBatchOnce is applyOnce for a non-atomic batch that spans groups. Each group deduplicates its
 // own share, so a retry is resolved however the groups are divided among leaders by then.
-func applyBatchOnce(c *command.Batch, groups []*group) (command.Result, error) {
+func applyBatchOnce(c *command.Batch, groups []*gate) (command.Result, error) {
 	var indexes [Groups][]int
 	for i, member := range c.Commands {
 		n := membership.GroupOfKey(member.Head().Key)

@@ -8,6 +8,7 @@
 //
 //	Engine   the server's groups, which share an event loop, a WAL and peer connections
 //	group    what outlives a replica: the clock, unproposed records and waiting responses
+//	gate     the part of a group that commands use without Engine.mu
 //	replica  one Raft node; a server that loses its state rejoins as a new replica
 //
 // Time, randomness, network and disk are injected, so that tests can simulate a cluster

@@ -166,7 +166,7 @@ func New(cfg Config) *Engine {
 	cfg.Log = cmp.Or(cfg.Log, slog.New(slog.DiscardHandler))
 	e := &Engine{cfg: cfg, id: membership.ServerID(cfg.Name), metrics: newMetrics(cfg.Metrics)}
 	e.setMembership(membership.Membership{})
-	e.shardClock = func(shard int) int64 { return e.groups[membership.GroupOf(shard)].clock.now(e.cfg.Clock()) }
+	e.shardClock = func(shard int) int64 { return e.gateOf(membership.GroupOf(shard)).clock.now(e.cfg.Clock()) }
 	// An entry that is below the target size must have room for the largest command and its response.
 	targetBytes := targetEntryBytes
 	if cfg.MaxEntryBytes > 0 && !cfg.failpoints.unboundedEntries {
@@ -206,7 +206,7 @@ func (e *Engine) Start() {
 
 // bufferRecord queues a store record for proposal. The store calls it with the shard locked.
 func (e *Engine) bufferRecord(shard int, record []byte) {
-	g := &e.groups[membership.GroupOf(shard)]
+	g := e.gateOf(membership.GroupOf(shard))
 	g.pending.add(shard%shardsPerGroup, record)
 	if bit := uint64(1) << g.index; e.dirtyGroups.Load()&bit == 0 {
 		e.dirtyGroups.Or(bit)

@@ -7,7 +7,7 @@ import (
 
 // mayEvict reports whether the store may evict from a shard. Only the active leader may.
 func (e *Engine) mayEvict(shard int) bool {
-	l := e.groups[membership.GroupOf(shard)].leadership.Load()
+	l := e.gateOf(membership.GroupOf(shard)).leadership.Load()
 	return l != nil && !l.closed.Load()
 }
 

@@ -11,8 +11,8 @@ import (
 	"go.etcd.io/raft/v3"
 )
 
-// group is this server's state for one Raft group.
-type group struct {
+// gate is the part of a group that commands use without Engine.mu.
+type gate struct {
 	engine *Engine
 	index  int
 
@@ -23,8 +23,16 @@ type group struct {
 	waiters        waitList
 	invalidations  waitList // by readlease.Grantor.Barrier
 	responses      responseCache
+}
 
-	// The remaining fields are guarded by Engine.mu. Times are in ms on the local clock.
+// gateOf returns the gate of a group. Code that does not hold Engine.mu uses it instead of
+// Engine.groups, and so cannot reach the guarded fields.
+func (e *Engine) gateOf(group int) *gate { return &e.groups[group].gate }
+
+// group is this server's state for one Raft group. All but the gate is guarded by Engine.mu. Times
+// are in ms on the local clock.
+type group struct {
+	gate
 
 	replica
 	store     storeStatus
@@ -110,7 +118,7 @@ type follower struct {
 }
 
 // storeShard converts the index of one of the group's shards to the store's shard number.
-func (g *group) storeShard(shard int) int { return g.index*shardsPerGroup + shard }
+func (g *gate) storeShard(shard int) int { return g.index*shardsPerGroup + shard }
 
 // openReplica starts a replica, discarding the current one if there is one.
 func (g *group) openReplica(id uint64, log *storage, status storeStatus) error {

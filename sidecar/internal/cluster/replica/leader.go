@@ -51,7 +51,7 @@ func classifyCommitError(c command.Command, r command.Result, err error) error {
 // Execute applies c to the local store, if this server leads all groups of c. If it returns a
 // future, the response must be withheld until that is done; see Outcome.
 func (e *Engine) Execute(c command.Command) (r command.Result, future *Future, err error) {
-	var buf [1]*group
+	var buf [1]*gate
 	groups := e.groupsOf(c, buf[:0])
 	leaderships := make([]*leadership, 0, 1)
 	now := e.cfg.Clock()
@@ -103,7 +103,7 @@ func (e *Engine) Execute(c command.Command) (r command.Result, future *Future, e
 
 // applyCommand applies c to the store. The caller must have begun it in each of its groups.
 func (e *Engine) applyCommand(
-	c command.Command, properties command.Properties, groups []*group,
+	c command.Command, properties command.Properties, groups []*gate,
 ) (r command.Result, err error) {
 	batch, isBatch := c.(*command.Batch)
 	hasID := !c.Head().RequestID.IsZero() && !e.cfg.failpoints.ignoreRequestIDs
@@ -129,14 +129,14 @@ func (e *Engine) maybeStall() {
 }
 
 // groupsOf appends the groups that own the command's keys to all.
-func (e *Engine) groupsOf(c command.Command, all []*group) []*group {
+func (e *Engine) groupsOf(c command.Command, all []*gate) []*gate {
 	if c.Op().SingleKey() {
-		return append(all, &e.groups[membership.GroupOfKey(c.Head().Key)])
+		return append(all, e.gateOf(membership.GroupOfKey(c.Head().Key)))
 	}
 	last := -1
 	for shard := range command.ShardsOf(c).All() {
 		if n := membership.GroupOf(shard); n != last {
-			all = append(all, &e.groups[n])
+			all = append(all, e.gateOf(n))
 			last = n
 		}
 	}
@@ -145,7 +145,7 @@ func (e *Engine) groupsOf(c command.Command, all []*group) []*group {
 
 // beginCommand registers a running command if this server is the active leader and holds the
 // lease. On success the caller must call endCommand.
-func (g *group) beginCommand(now int64) (*leadership, error) {
+func (g *gate) beginCommand(now int64) (*leadership, error) {
 	g.activeCommands.Add(1)
 	l := g.leadership.Load()
 	switch {
@@ -159,22 +159,22 @@ func (g *group) beginCommand(now int64) (*leadership, error) {
 	return l, nil
 }
 
-func (g *group) endCommand() { g.activeCommands.Add(-1) }
+func (g *gate) endCommand() { g.activeCommands.Add(-1) }
 
-func endCommands(groups []*group) {
+func endCommands(groups []*gate) {
 	for _, g := range groups {
 		g.endCommand()
 	}
 }
 
 // backlog returns the size of the uncommitted records in bytes.
-func (g *group) backlog() uint64 { return g.pending.lastSeq.Load() - g.waiters.committedSeq.Load() }
+func (g *gate) backlog() uint64 { return g.pending.lastSeq.Load() - g.waiters.committedSeq.Load() }
 
 // registerWaiters returns a future that waits until an applied command is committed, or nil if it
 // already is; see Future.waitFor. A write proves leadership by committing. A read relies on the
 // lease or, without one, on a new round of heartbeats.
 func (e *Engine) registerWaiters(
-	c command.Command, changed bool, groups []*group, leaderships []*leadership,
+	c command.Command, changed bool, groups []*gate, leaderships []*leadership,
 ) *Future {
 	now := e.cfg.Clock()
 	var future *Future
@@ -202,7 +202,7 @@ func (e *Engine) registerWaiters(
 }
 
 // holdsLease reports whether this server is the active leader and no other can have been elected.
-func (g *group) holdsLease() bool {
+func (g *gate) holdsLease() bool {
 	l := g.leadership.Load()
 	return l != nil && g.engine.cfg.Clock() < l.leaseExpiry.Load()
 }

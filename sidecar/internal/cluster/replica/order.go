@@ -90,7 +90,7 @@ func mayConflict(a, b command.Command) bool {
 }
 
 // admitAttempt checks a forwarded command against the term and the clock of one of its groups.
-func (g *group) admitAttempt(l *leadership, c command.Command, mutates bool) error {
+func (g *gate) admitAttempt(l *leadership, c command.Command, mutates bool) error {
 	if g.engine.cfg.failpoints.unorderedAttempts {
 		return nil
 	}
@@ -109,7 +109,7 @@ func (g *group) admitAttempt(l *leadership, c command.Command, mutates bool) err
 // CheckAttempt returns an error that wraps command.ErrUnavailable if an operator's request to the
 // leader of MembershipGroup is stale.
 func (e *Engine) CheckAttempt(attempt *command.Attempt) error {
-	g := &e.groups[MembershipGroup]
+	g := e.gateOf(MembershipGroup)
 	l := g.leadership.Load()
 	if l == nil {
 		return errNotLeader

@@ -20,7 +20,7 @@ func (e *Engine) newGrantor() *readlease.Grantor {
 	return readlease.NewGrantor(readlease.GrantorConfig{
 		FirstID: e.cfg.Random.Uint64(), Clock: e.cfg.Clock, LeaderUntil: e.readLeaseLimit, Send: e.cfg.SendLeases,
 		Probation: e.cfg.Probation,
-		OnSettled: func(group int, seq uint64) { e.groups[group].invalidations.release(seq, 0) },
+		OnSettled: func(group int, seq uint64) { e.gateOf(group).invalidations.release(seq, 0) },
 	})
 }
 
@@ -29,7 +29,7 @@ func (e *Engine) ReadLeases() *readlease.Grantor { return e.readLeases }
 
 // readLeaseLimit returns the time by which a read lease on the group must end, or 0.
 func (e *Engine) readLeaseLimit(group int) int64 {
-	l := e.groups[group].leadership.Load()
+	l := e.gateOf(group).leadership.Load()
 	if l == nil || l.closed.Load() {
 		return 0
 	}
@@ -48,7 +48,7 @@ func (g *group) drainReadLeases() bool {
 
 // awaitInvalidations extends future, which may be nil, until no near cache can serve a value that
 // the groups have replaced.
-func (e *Engine) awaitInvalidations(future *Future, groups []*group) *Future {
+func (e *Engine) awaitInvalidations(future *Future, groups []*gate) *Future {
 	for _, g := range groups {
 		if seq, pending := e.readLeases.Barrier(g.index); pending && !e.cfg.failpoints.skipInvalidationWait {
 			future = future.waitFor(&g.invalidations, waiter{seq: seq})

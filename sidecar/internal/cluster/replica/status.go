@@ -99,9 +99,9 @@ func (e *Engine) LocalState() routing.LocalState {
 	state := routing.LocalState{ClusterUUID: *e.uuid.Load(), Electing: e.electing.Load()}
 	now := e.cfg.Clock()
 	for n := range e.groups {
-		if l := e.groups[n].leadership.Load(); l != nil && now < l.leaseExpiry.Load() {
+		if l := e.gateOf(n).leadership.Load(); l != nil && now < l.leaseExpiry.Load() {
 			state.Terms[n] = l.term
-			state.Times[n] = e.groups[n].clock.now(now)
+			state.Times[n] = e.gateOf(n).clock.now(now)
 		}
 	}
 	return state

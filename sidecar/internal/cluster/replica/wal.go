@@ -267,7 +267,7 @@ func (e *Engine) Snapshot() func(emit func(record []byte)) {
 			if replica.id == 0 {
 				continue
 			}
-			emit(encodeResponses(n, e.groups[n].responses.snapshot()))
+			emit(encodeResponses(n, e.gateOf(n).responses.snapshot()))
 			if replica.store.State != storeEmpty {
 				replica.store = e.persistStoreStatus(n, replica.id)
 			}

@@ -46,6 +46,9 @@ func serve(cmd *cobra.Command, file string, flagValues map[string]string) error 
 	sighup := make(chan os.Signal, 1) // register early: SIGHUP is fatal by default
 	signal.Notify(sighup, syscall.SIGHUP)
 	defer signal.Stop(sighup)
+	// Go would otherwise end the process once its log has no reader. Unlike an ignored signal, a caught
+	// one is not inherited. It stays caught, so that printing an error cannot change the exit code.
+	signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE)
 	cfg, log, err := loadSettings(cmd, file, flagValues)
 	if err != nil {
 		return err

@@ -82,7 +82,7 @@ func (c *checksummer) addSession(sess *session) {
 	c.beginEntry(recSessionData, sess.keyspace.name, sess.key)
 	c.writeNumbers(uint64(sess.expiresAt), sess.fencingToken, sess.destroyRevision, uint64(sess.tombstoneUntil))
 	c.writeNumbers(protowire.EncodeBool(sess.protected), protowire.EncodeBool(sess.imported))
-	c.writeBytes(bytesOf(sess.ownerName()))
+	c.writeBytes(bytesOf(sess.owner))
 	c.writeHolder(sess.holder)
 	if sess.data != nil {
 		c.writeNumbers(sess.dataRevision, sess.firstRevision)

@@ -244,7 +244,7 @@ func DecodeSession(b []byte, now int64) (s ExportedSession, ok bool, err error) 
 		return s, false, err
 	}
 	sess := r.session
-	s = ExportedSession{Keyspace: r.keyspace, Owner: sess.ownerName(), ID: string(r.key), Revision: sess.destroyRevision}
+	s = ExportedSession{Keyspace: r.keyspace, Owner: sess.owner, ID: string(r.key), Revision: sess.destroyRevision}
 	if !sess.exists(now) {
 		return s, sess.destroyRevision > sess.dataRevision, nil
 	}

@@ -29,7 +29,7 @@ func (sess *session) info() command.LockInfo {
 		Keyspace: sess.keyspace.name,
 		Name:     string(command.HandleOf(sess.key)),
 		Session:  true,
-		Owner:    sess.ownerName(),
+		Owner:    sess.owner,
 		Holders:  []command.Holder{sess.holder.redactedInfo()},
 	}
 }

@@ -15,9 +15,12 @@ const (
 	listSlot          = 10
 	lockedSessionSlot = 20
 	valueOverhead     = int64(unsafe.Sizeof(value{})) + mapSlot + heapSlot + listSlot
-	sessionOverhead   = int64(unsafe.Sizeof(session{})) + mapSlot + heapSlot + listSlot
+	sessionOverhead   = sessionSize + mapSlot + heapSlot + listSlot
 	lockOverhead      = int64(unsafe.Sizeof(lock{})) + mapSlot + heapSlot
 )
+
+// sessionSize is rounded up as in allocSize.
+const sessionSize = int64(unsafe.Sizeof(session{})+15) &^ 15
 
 // sessionHolderOverhead is what a session needs in addition while it has a lock holder.
 const sessionHolderOverhead = holderSize + lockedSessionSlot

@@ -1,6 +1,8 @@
 package store
 
 import (
+	"fmt"
+	"runtime"
 	"testing"
 	"time"
 
@@ -63,8 +65,8 @@ func TestOwner_IsNotChangedByRoot(t *testing.T) {
 	for _, c := range []command.Command{
 		writeCommand("changed"), lockCommand("t"), &command.SessionDestroy{Token: []byte("t")}, lockCommand("t"),
 	} {
-		if r := fx.applyAs(rootUser, c); r.Status != command.OK || fx.entry("id").ownerName() != "shop" {
-			t.Errorf("%v: %+v, owner %q", c.Op(), r, fx.entry("id").ownerName())
+		if r := fx.applyAs(rootUser, c); r.Status != command.OK || fx.entry("id").owner != "shop" {
+			t.Errorf("%v: %+v, owner %q", c.Op(), r, fx.entry("id").owner)
 		}
 	}
 }
@@ -76,7 +78,7 @@ func TestOwner_ReusedIDKeepsItsFence(t *testing.T) {
 	fx.applyAs(shopUser, &command.SessionDestroy{})
 	destroyRevision := fx.entry("id").destroyRevision
 	fx.applyAs(blogUser, &command.SessionDestroy{})
-	if sess := fx.entry("id"); sess.destroyRevision != destroyRevision || sess.ownerName() != "shop" {
+	if sess := fx.entry("id"); sess.destroyRevision != destroyRevision || sess.owner != "shop" {
 		t.Errorf("another user changed the tombstone: %+v", sess)
 	}
 	open := lockCommand("t")
@@ -86,4 +88,29 @@ func TestOwner_ReusedIDKeepsItsFence(t *testing.T) {
 	assertRejected(t, "the previous owner's read", fx.applyAs(shopUser, &command.SessionOpen{}), command.NotOwner)
 	fx.applyAs(blogUser, &command.SessionRelease{Token: []byte("t")})
 	assertRejected(t, "the previous owner's stale write", fx.applyAs(shopUser, writeCommand("back")), command.Destroyed)
+}
+
+// Root in a tenant's container can act as any user, including ones that do not exist.
+func TestOwner_NamesStayWithinTheQuota(t *testing.T) {
+	const quota = 4 << 20
+	s := New(Limits{Tenants: map[string]int64{"a": quota}})
+	write := func(i int) {
+		header := command.Header{
+			Keyspace: command.Keyspace{Tenant: "a"}, Key: fmt.Append(nil, "id", i), Now: int64(i + 1),
+			Caller: command.Caller{User: fmt.Sprintf("%0255d", i)},
+		}
+		if r := s.Apply(&command.SessionCommit{Header: header, Value: []byte("data"), TTLMillis: 1 << 40}); !r.Applied {
+			t.Fatalf("write %d: %+v", i, r)
+		}
+	}
+	write(0) // allocates the tenant's shards
+	before := heapBytes()
+	for i := 1; i < 40_000; i++ {
+		write(i)
+	}
+	// The tolerance is that of TestMemory_EstimateMatchesHeapUsage.
+	if grown := heapBytes() - before; grown > quota*12/10 {
+		t.Errorf("the heap grew by %d bytes under a quota of %d", grown, quota)
+	}
+	runtime.KeepAlive(s)
 }

@@ -78,7 +78,7 @@ func encodeSessionMetadata(m *pb.Body, s *session) {
 	m.TombstoneUntil = s.tombstoneUntil
 	m.Protected = s.protected
 	m.Imported = s.imported
-	m.Owner = bytesOf(s.ownerName())
+	m.Owner = bytesOf(s.owner)
 	if s.holder != nil {
 		encodeHolder(m, s.holder)
 	}
@@ -201,8 +201,8 @@ func decodeSession(m *pb.Body) *session {
 		data:            m.Data,
 		dataRevision:    m.DataRevision,
 		mergeable:       m.Mergeable,
+		owner:           string(m.Owner),
 	}
-	s.setOwner(string(m.Owner))
 	// A snapshot must be the same on all replicas, so it has only the times that revisions imply.
 	s.lastUse = max(m.Time, int64(max(s.fencingToken, s.dataRevision, s.destroyRevision)>>logicalBits))
 	if len(m.Label) > 0 {

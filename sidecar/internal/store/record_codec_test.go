@@ -26,7 +26,7 @@ func sampleRecords() map[string]*record {
 	s := &session{
 		expiresAt: 6, fencingToken: 7, destroyRevision: 8, tombstoneUntil: 9, holder: &holder,
 		data: []byte("data"), dataRevision: 10, mergeable: true, label: &label{text: "user:1"},
-		owner: internOwner("www-data"), protected: true, firstRevision: 78, imported: true,
+		owner: "www-data", protected: true, firstRevision: 78, imported: true,
 	}
 	state := &shard{revision: 13, maxPurgedToken: 14}
 	state.removalRevisions[1] = 300

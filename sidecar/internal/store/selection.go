@@ -21,7 +21,7 @@ func (ks *keyspace) matches(f *command.SessionFilter, bucket string) bool {
 
 // matches reports whether sess passes the User, Label, Handle and ExceptID filters.
 func (sess *session) matches(f *command.SessionFilter) bool {
-	if f.User != "" && sess.ownerName() != f.User {
+	if f.User != "" && sess.owner != f.User {
 		return false
 	}
 	if f.Label != nil && sess.labelText() != string(f.Label) {
@@ -93,7 +93,7 @@ func (s *Store) listSessions(c *command.ListSessions) command.Result {
 		r.Sessions = append(r.Sessions, command.SessionInfo{
 			Keyspace: sess.keyspace.name, Handle: command.HandleOf(sess.key), Size: len(sess.data),
 			ExpiresAt: sess.expiresAt, Locked: sess.holder.active(c.Now), Label: sess.labelText(),
-			Owner: sess.ownerName(),
+			Owner: sess.owner,
 		})
 	}
 	return command.Result{}

@@ -10,8 +10,7 @@ import (
 // Later writes are rejected, so the value bounds memory use without affecting safety.
 const retentionMillis = int64(time.Hour / time.Millisecond)
 
-// session holds the data, lock and fencing history of one session ID. It exactly fills one of the
-// allocator's size classes, so another field would cost 16 bytes per session.
+// session holds the data, lock and fencing history of one session ID.
 type session struct {
 	deadline
 	keyspace        *keyspace
@@ -25,7 +24,7 @@ type session struct {
 	destroyRevision uint64              // revision of the last destroy, or 0
 	tombstoneUntil  int64               // expiry of the tombstone, or 0
 	label           *label              // nil if unlabeled
-	owner           *string             // the Unix user that created the session; see ownerNames
+	owner           string              // the Unix user that created the session
 	waitersUntil    int64               // when the last waiter times out; not recorded, as waiters poll
 	lastUse         int64               // reads update it without a record, so replicas may differ
 	cost            uint32              // estimated memory, as charged
@@ -91,8 +90,13 @@ func sessionCost(idLen, dataLen int) int64 {
 	return sessionOverhead + allocSize(idLen) + int64(dataLen)
 }
 
+// ownerCost is charged to every session, although those of one connection share the string: root in
+// a tenant's container can give each a name of its own.
+func ownerCost(name string) int64 { return allocSize(len(name)) }
+
 func (sess *session) estimateCost() int64 {
-	return sessionCost(len(sess.key), cap(sess.data)) + sess.holderCost() + labelCost(len(sess.labelText()))
+	return sessionCost(len(sess.key), cap(sess.data)) + ownerCost(sess.owner) + sess.holderCost() +
+		labelCost(len(sess.labelText()))
 }
 
 // holderCost estimates the memory usage of the lock holder and its slot in shard.lockedSessions.
@@ -248,7 +252,7 @@ func (sh *shard) lockAndRead(sess *session, c *command.SessionOpen) command.Resu
 		h := newHolder(&c.Claim, c.Now)
 		need := demand{
 			class: command.ProbationarySessions,
-			bytes: sessionCost(len(c.Key), 0) + sessionHolderOverhead + h.cost(len(c.Key)),
+			bytes: sessionCost(len(c.Key), 0) + ownerCost(c.Caller.User) + sessionHolderOverhead + h.cost(len(c.Key)),
 		}
 		if sess == nil && !sh.fits(need) {
 			return sh.outOfMemory(need)
@@ -343,7 +347,7 @@ func (sh *shard) renewSession(sess *session, c *command.SessionRenew) command.Re
 // back. A nonexistent session that no other client has locked or awaits gets no tombstone, so forged
 // IDs cannot consume memory.
 func (sh *shard) destroySession(sess *session, c *command.SessionDestroy) command.Result {
-	if !c.Caller.MayAccess(sess.ownerName()) {
+	if !c.Caller.MayAccess(sess.owner) {
 		return command.Result{} // only the tombstone or the lock history is left
 	}
 	r := command.Result{Found: sess.exists(c.Now)}

@@ -21,12 +21,17 @@ func newClusterSafeToStop() *cobra.Command {
 		Long: `Check that every group keeps a quorum of healthy voters without this node. Exits
 with 0 if so, and with 3 otherwise. An agent is always safe to stop.
 
+A server that has hung does not count as healthy for one to two times
+cluster.probation, unless all servers are about as slow.
+
 The check reserves nothing, so stop one server at a time.`,
 		Example: "  coatcheck cluster safe-to-stop --wait 5m && systemctl restart coatcheck",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			time.Sleep(replica.StatusDelay) // the caller may have just killed another server
-			err := pollCluster(cmd.Context(), time.Now().Add(wait), func() error {
+			deadline := time.Now().Add(wait)
+			// Another server may have just been killed, or have started to hang.
+			time.Sleep(max(replica.StatusDelay, min(wait, replica.HangDetectionDelay)))
+			err := pollCluster(cmd.Context(), deadline, func() error {
 				// Unlike requestMembers, this works on an agent that reaches no server.
 				result, err := r.request(cmd.Context(), "server.status", nil)
 				if err != nil {

@@ -156,9 +156,10 @@ type Engine struct {
 	draining           bool // shedding leadership
 	hasQuarantine      bool // see MarkQuarantined
 	unloggedElections  []wonElections
-	hasCaughtUp        bool   // see CheckCaughtUp
-	health             health // of this server
-	receivingUntilTick int    // see flagReceivingSnapshot
+	hasCaughtUp        bool      // see CheckCaughtUp
+	health             health    // of this server
+	maxDelay           recentMax // of this server's flushes and round trips, in ms; see group.hasHungRecently
+	receivingUntilTick int       // see flagReceivingSnapshot
 }
 
 // New returns an Engine. Call Restore, if needed, before Start.

@@ -20,6 +20,11 @@ const (
 	// incidents, before it is put on probation. Together they are shorter than the lease, so a leader
 	// can still transfer its groups.
 	delayBudget = 3 * Tick
+	// minHang separates a server that hangs from one that is slow. A vote that takes this long can
+	// miss its election.
+	minHang = electionTicks * Tick
+	// minHangRatio exceeds the variation among servers that are equally slow.
+	minHangRatio = 3
 )
 
 // health is what this server has observed of a server, which may be itself. Times are in ms.
@@ -42,6 +47,33 @@ func (h *health) chargeDelay(since, now int64, refillTime time.Duration) (isExce
 	h.chargedUntil = now
 	h.refilledAt = now + min(debt, refillMillis)
 	return debt > refillMillis
+}
+
+// recentMax is the largest sample of the current period and the previous one.
+type recentMax struct {
+	current, previous int64
+	periodEndsAt      int64 // ms
+}
+
+func (m *recentMax) addSample(sample, now int64, period time.Duration) {
+	if now >= m.periodEndsAt {
+		*m = recentMax{previous: m.current, periodEndsAt: now + period.Milliseconds()}
+	}
+	m.current = max(m.current, sample)
+}
+
+func (m *recentMax) value() int64 { return max(m.current, m.previous) }
+
+// hasHungRecently reports whether a server has lately been far slower than the group's fastest voter.
+// It catches up between two hangs, and then looks healthy. The measure is relative, so that servers
+// that are all slow can still be restarted.
+func (g *group) hasHungRecently(server uint64) bool {
+	e := g.engine
+	delay := e.headerOf(server).MaxDelayMillis
+	return delay >= minHang.Milliseconds() && slices.ContainsFunc(g.notice.Config.Voters, func(id uint64) bool {
+		other := membership.ServerOf(id)
+		return e.isReachable(other) && delay >= minHangRatio*e.headerOf(other).MaxDelayMillis
+	})
 }
 
 func (e *Engine) healthOf(server uint64) *health {
@@ -104,7 +136,9 @@ func (e *Engine) checkHealth() {
 		}
 	}
 	slices.Sort(answeredPings)
-	e.recordWait(e.id, answeredPings[len(answeredPings)/2], "slow responses from most servers")
+	medianPing := answeredPings[len(answeredPings)/2]
+	e.recordWait(e.id, medianPing, "slow responses from most servers")
+	e.maxDelay.addSample(max(e.flushDelay().Milliseconds(), now-medianPing), now, e.cfg.Probation)
 }
 
 // checkLease ends the term of a leader that cannot renew its lease.

@@ -19,6 +19,7 @@ type packetHeader struct {
 	Zone              string      `cbor:"5,keyasint,omitempty"`
 	Replicas          int         `cbor:"6,keyasint,omitempty"`
 	FsyncMillis       int64       `cbor:"7,keyasint,omitempty"` // see Config.FsyncLatency
+	MaxDelayMillis    int64       `cbor:"8,keyasint,omitempty"` // see Engine.maxDelay
 }
 
 type serverFlags uint64

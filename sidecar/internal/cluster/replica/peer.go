@@ -20,6 +20,9 @@ const aliveTicks = 3
 // Engine.CheckSafeToStop on the others.
 const StatusDelay time.Duration = (aliveTicks + 1) * Tick
 
+// HangDetectionDelay is the same for a server that starts to hang, while the others are fast.
+const HangDetectionDelay = minHang + StatusDelay
+
 // maxIdleOutboxBytes is the capacity above which a send buffer is not reused.
 const maxIdleOutboxBytes = 256 << 10
 
@@ -100,7 +103,7 @@ func (e *Engine) hadContactWithin(id uint64, ticks int64) bool {
 func (e *Engine) refreshHeader() {
 	header := packetHeader{
 		ClusterUUID: e.members.UUID, MembershipVersion: e.members.Version,
-		Name: e.cfg.Name, Zone: e.cfg.Zone, Replicas: e.cfg.Replicas,
+		Name: e.cfg.Name, Zone: e.cfg.Zone, Replicas: e.cfg.Replicas, MaxDelayMillis: e.maxDelay.value(),
 	}
 	if e.cfg.FsyncLatency != nil {
 		header.FsyncMillis = e.cfg.FsyncLatency().Milliseconds()

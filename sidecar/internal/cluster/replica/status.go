@@ -67,7 +67,7 @@ func (g *group) isCatchingUp() bool {
 // notice alone can be a second old, and predate a restart.
 func (g *group) isReliable(id uint64) bool {
 	server := membership.ServerOf(id)
-	return slices.Contains(g.notice.Healthy, id) && g.engine.isAlive(server) &&
+	return slices.Contains(g.notice.Healthy, id) && g.engine.isAlive(server) && !g.hasHungRecently(server) &&
 		g.engine.headerOf(server).Flags&(flagDraining|flagCatchingUp) == 0
 }
 
@@ -75,10 +75,18 @@ func (g *group) isReliable(id uint64) bool {
 func (e *Engine) CheckSafeToStop() error {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	if dependent := e.countGroups((*group).dependsOnThisServer); dependent > 0 {
-		return fmt.Errorf("%d of %d groups have no quorum of healthy voters without this server", dependent, Groups)
+	dependent := e.countGroups((*group).dependsOnThisServer)
+	if dependent == 0 {
+		return nil
 	}
-	return nil
+	err := fmt.Errorf("%d of %d groups have no quorum of healthy voters without this server", dependent, Groups)
+	for _, server := range e.members.Servers {
+		id := server.ID()
+		if id != e.id && e.countGroups(func(g *group) bool { return g.hasHungRecently(id) }) > 0 {
+			err = fmt.Errorf("%w; %s recently hung for %d ms", err, server.Name, e.headerOf(id).MaxDelayMillis)
+		}
+	}
+	return err
 }
 
 func (g *group) dependsOnThisServer() bool {

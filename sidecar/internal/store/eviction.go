@@ -23,7 +23,6 @@ type evictor struct {
 	store     *Store
 	header    *command.Header
 	requester *tenant
-	nextShard int    // values are evicted round-robin
 	exceeded  *usage // whose limit causes the current eviction
 
 	evicted    int64 // entries
@@ -31,7 +30,7 @@ type evictor struct {
 }
 
 func (s *Store) newEvictor(c *command.Header) *evictor {
-	return &evictor{store: s, header: c, requester: s.tenant(c.Keyspace.Tenant), nextShard: command.ShardOfKey(c.Key)}
+	return &evictor{store: s, header: c, requester: s.tenant(c.Keyspace.Tenant)}
 }
 
 // scope is a memory limit with the tenants that may lose entries to it.
@@ -225,10 +224,8 @@ func (s *Store) Evict(excess Excess, heldShards, now int64, clock command.ShardC
 		}
 		sc = t.scope()
 	}
-	bytes, shards := s.measureEvictableShards(sc)
-	excessBytes := bytes - shards*excess.RetainPerShard
+	excessBytes := s.measureOwnExcess(sc, excess.RetainPerShard, heldShards)
 	e := &evictor{store: s, header: &command.Header{Now: now, Clock: clock}}
-	e.nextShard = int(sc.usage.evicted[command.EvictableValues].Load()) // continues the rotation
 	for e.evicted < yieldInterval && e.freedBytes < min(excess.Bytes, excessBytes) {
 		// The shares are those of the server that is short of memory.
 		newSessions := demand{class: command.ProbationarySessions}
@@ -242,20 +239,32 @@ func (s *Store) Evict(excess Excess, heldShards, now int64, clock command.ShardC
 	}
 }
 
-// measureEvictableShards returns the number of shards from which the store may evict, and the
-// memory that the scope uses in them.
-func (s *Store) measureEvictableShards(sc scope) (bytes, shards int64) {
-	for i := range command.Shards {
-		if !s.mayEvict(i) {
-			continue
-		}
-		shards++
-		for _, t := range sc.tenants {
-			sh := &t.shards[i]
-			sh.mu.Lock()
-			bytes += sh.bytes
-			sh.mu.Unlock()
+// measureOwnExcess returns by how much the shards from which the store may evict exceed what they
+// must retain.
+//
+// What any shard holds beyond twice that amount counts toward all of them equally. One large entry
+// would otherwise make its leader evict what is in use, while the other leaders keep what is not.
+func (s *Store) measureOwnExcess(sc scope, retainPerShard, heldShards int64) int64 {
+	var ownBytes, ownShards, sharedBytes int64
+	for shard := range command.Shards {
+		bytes := sc.measureShard(shard)
+		overflow := max(0, bytes-2*retainPerShard)
+		sharedBytes += overflow
+		if s.mayEvict(shard) {
+			ownBytes += bytes - overflow
+			ownShards++
 		}
 	}
-	return bytes, shards
+	return ownBytes + sharedBytes*ownShards/heldShards - ownShards*retainPerShard
+}
+
+// measureShard returns the memory that the scope uses in a shard.
+func (sc scope) measureShard(shard int) (bytes int64) {
+	for _, t := range sc.tenants {
+		sh := &t.shards[shard]
+		sh.mu.Lock()
+		bytes += sh.bytes
+		sh.mu.Unlock()
+	}
+	return bytes
 }

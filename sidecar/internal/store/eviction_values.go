@@ -1,7 +1,7 @@
 package store
 
 import (
-	"cmp"
+	"math/rand/v2"
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 )
@@ -86,45 +86,89 @@ func (b *bucket) moveToClass(v *value, class command.MemoryClass) {
 const (
 	lruSamplesPerBucket = 5
 	lruSampleBuckets    = 8
-	// lruSampleShards is how many shards must yield only recent values before a session is evicted instead.
-	lruSampleShards = 4
+	// minSampledShards is how many shards compete for each eviction. Writes reach the shards at random,
+	// so taking from each in turn would in time leave some with only the values that are in use.
+	minSampledShards = 3
+	// maxSampledShards is how many shards must yield only recent values before a session is evicted instead.
+	maxSampledShards = 16
 )
+
+// valueCandidate is a value that was sampled for eviction.
+type valueCandidate struct {
+	shard   *shard // nil if there is no candidate
+	value   *value // guarded by shard.mu
+	recency recency
+}
 
 // evictValue evicts one of the tenant's values that has not been used after a time in Unix
 // milliseconds, and reports whether it found one.
 func (e *evictor) evictValue(t *tenant, unusedAfter int64) bool {
-	if t.usage.classBytes[command.EvictableValues].Load() == 0 {
-		return false
-	}
-	for visited, sampled := 0, 0; visited < command.Shards && sampled < lruSampleShards; visited++ {
-		sh := &t.shards[e.nextShard%command.Shards]
-		e.nextShard++
-		switch freed, wasSampled := sh.evictValue(e.header.Now, unusedAfter); {
-		case freed > 0:
+	for t.usage.classBytes[command.EvictableValues].Load() > 0 {
+		victim := e.findOldValue(t, unusedAfter)
+		if victim.shard == nil {
+			return false
+		}
+		if freed := victim.shard.evictValue(victim, e.header.Now); freed > 0 {
 			e.recordEviction(t, command.EvictableValues, freed)
 			return true
-		case wasSampled:
-			sampled++
 		}
 	}
 	return false
 }
 
-// evictValue removes the oldest value of a sample, unless it has been used after the given time. It
-// returns the bytes freed, and whether the shard had values to sample.
-func (sh *shard) evictValue(now, unusedAfter int64) (freed int64, wasSampled bool) {
+// findOldValue samples the tenant's shards in a pseudorandom order, and selects the oldest value that
+// has not been used after the given time.
+func (e *evictor) findOldValue(t *tenant, unusedAfter int64) (oldest valueCandidate) {
+	random := rand.NewPCG(uint64(e.header.Now), t.evictionSamples.Add(1))
+	// The number of shards is a power of two, so an odd stride visits each of them once.
+	first, stride := random.Uint64(), random.Uint64()|1
+	sampled := 0
+	for step := range uint64(command.Shards) {
+		candidate := t.shards[(first+step*stride)%command.Shards].sampleValue()
+		if candidate.shard == nil {
+			continue
+		}
+		sampled++
+		isOldest := oldest.shard == nil || candidate.recency.isBefore(oldest.recency)
+		if isOldest && candidate.recency.lastUse <= unusedAfter {
+			oldest = candidate
+		}
+		hasVictim := oldest.shard != nil && sampled >= minSampledShards
+		if hasVictim || sampled == maxSampledShards {
+			break
+		}
+	}
+	return oldest
+}
+
+// sampleValue returns the shard's candidate for eviction, if it may evict a value.
+func (sh *shard) sampleValue() valueCandidate {
+	if !sh.store.mayEvict(sh.number) {
+		return valueCandidate{}
+	}
 	sh.mu.Lock()
 	defer sh.mu.Unlock()
-	if sh.classBytes[command.EvictableValues] == 0 || !sh.store.mayEvict(sh.number) {
-		return 0, false
+	if sh.classBytes[command.EvictableValues] == 0 {
+		return valueCandidate{}
 	}
-	victim := sh.sampleLRU()
-	if victim.lastUse() > unusedAfter {
-		return 0, true
+	v := sh.sampleLRU()
+	return valueCandidate{shard: sh, value: v, recency: v.recency()}
+}
+
+// evictValue removes a candidate and returns the bytes freed, or 0 if a concurrent command has used,
+// changed or removed it since it was sampled.
+func (sh *shard) evictValue(victim valueCandidate, now int64) (freed int64) {
+	sh.mu.Lock()
+	defer sh.mu.Unlock()
+	v := victim.value
+	isStored := sh.peekValue(&command.Header{Keyspace: v.bucket.name, Key: bytesOf(v.key)}) == v
+	isUnchanged := isStored && v.class() == command.EvictableValues && v.recency() == victim.recency
+	if !isUnchanged || !sh.store.mayEvict(sh.number) {
+		return 0
 	}
-	freed = victim.cost
-	sh.deleteValue(victim, now)
-	return freed, true
+	freed = v.cost
+	sh.deleteValue(v, now)
+	return freed
 }
 
 // sampleLRU returns the least recently used of a sample of the evictable values. The shard must
@@ -139,17 +183,13 @@ func (sh *shard) sampleLRU() (oldest *value) {
 		sampledBuckets++
 		for range min(lruSamplesPerBucket, b.evictableCount) {
 			v := b.valueList[sh.randomIndex(b.evictableCount)]
-			if oldest == nil || v.isOlderThan(oldest) {
+			if oldest == nil || v.recency().isBefore(oldest.recency()) {
 				oldest = v
 			}
 		}
 	}
 	return oldest
 }
-
-// lastUse returns the time of the last read or write in Unix milliseconds. Reads count in whole
-// seconds, and are unknown after a restart or a failover.
-func (v *value) lastUse() int64 { return max(int64(v.lastAccess)*1000, int64(v.revision>>logicalBits)) }
 
 // recordAccess notes a read or a write at a time in Unix milliseconds.
 func (v *value) recordAccess(now int64) {
@@ -158,13 +198,28 @@ func (v *value) recordAccess(now int64) {
 	v.cachedSeconds -= uint8(min(uint32(v.cachedSeconds), elapsed))
 }
 
-// lastPossibleUse is like lastUse, but assumes that near caches serve the value for as long as they
-// may. That guess decides between values, and must never cost a session.
-func (v *value) lastPossibleUse() int64 { return v.lastUse() + int64(v.cachedSeconds)*1000 }
+// recency is a value's place in the eviction order. Times are in Unix milliseconds.
+type recency struct {
+	// lastUse is the time of the last read or write. Reads count in whole seconds, and are unknown
+	// after a restart or a failover.
+	lastUse int64
+	// lastPossibleUse assumes that near caches serve the value for as long as they may. That guess
+	// decides between values, and must never cost a session.
+	lastPossibleUse int64
+	revision        uint64
+}
 
-// isOlderThan orders values by their last possible use, and then by their last write.
-func (v *value) isOlderThan(other *value) bool {
-	return cmp.Or(cmp.Compare(v.lastPossibleUse(), other.lastPossibleUse()), cmp.Compare(v.revision, other.revision)) < 0
+func (v *value) recency() recency {
+	lastUse := max(int64(v.lastAccess)*1000, int64(v.revision>>logicalBits))
+	return recency{lastUse: lastUse, lastPossibleUse: lastUse + int64(v.cachedSeconds)*1000, revision: v.revision}
+}
+
+// isBefore orders values by their last possible use, and then by their last write.
+func (r recency) isBefore(other recency) bool {
+	if r.lastPossibleUse != other.lastPossibleUse {
+		return r.lastPossibleUse < other.lastPossibleUse
+	}
+	return r.revision < other.revision
 }
 
 // randomIndex returns a pseudorandom number in [0, n). A per-shard xorshift generator (Marsaglia,

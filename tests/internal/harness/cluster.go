@@ -115,11 +115,25 @@ func (c *Cluster) StartAgent(settings string) *Daemon {
 	return agent
 }
 
+// groups is the number of Raft groups in a cluster.
+const groups = 32
+
+// AwaitFailover waits until the servers that are running lead all groups.
+func (c *Cluster) AwaitFailover() {
+	c.t.Helper()
+	Eventually(c.t, Timeout, "the running servers lead all groups", func() (bool, string) {
+		var led float64
+		for _, server := range c.Servers {
+			led += server.TryMetrics()["coatcheck_cluster_groups_led"]
+		}
+		return led == groups, fmt.Sprint(led, " groups")
+	})
+}
+
 // BreakQuorum kills two servers, and waits until the agent knows that every group has lost its
 // quorum.
 func (c *Cluster) BreakQuorum(agent *Daemon) {
 	c.t.Helper()
-	const groups = 32
 	c.Servers[1].Kill()
 	c.Servers[2].Kill()
 	agent.AwaitMetric("coatcheck_cluster_groups_leaderless", groups)

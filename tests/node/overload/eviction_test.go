@@ -13,17 +13,19 @@ import (
 )
 
 const (
+	fullStoreLimit  = 32 << 20
 	cacheEntryBytes = 3_800
 	sessionBytes    = 2_000
 )
 
-// fullStore is a server with a limit of 32 MiB. Its methods act on the first n keys of their kind.
+// fullStore is a server with a limit of fullStoreLimit. Its methods act on the first n keys of their kind.
 type fullStore interface {
-	writeCache(n int)
-	readCache(n int) (hits int)
+	// useCache reads entries, and writes those that are missing.
+	useCache(prefix string, n int) (hits int)
+	countCache(prefix string, n int) int
 	// createSessions writes new sessions. A login regenerates the ID of an earlier session.
-	createSessions(n int, isLogin bool)
-	countSessions(n int) int
+	createSessions(n, bytes int, isLogin bool)
+	readSessions(n int) (found int)
 	// endPhase separates the old data from the new.
 	endPhase()
 }
@@ -31,19 +33,19 @@ type fullStore interface {
 // countLogouts fills the cache with entries that nobody reads again, and then logs users in.
 func countLogouts(s fullStore) int {
 	const entries, users = 10_000, 10_000
-	s.writeCache(entries)
+	s.useCache("page", entries)
 	s.endPhase()
-	s.createSessions(users, true)
-	return users - s.countSessions(users)
+	s.createSessions(users, sessionBytes, true)
+	return users - s.readSessions(users)
 }
 
 // countCacheMisses fills the store with the sessions of crawlers, and then uses a cache that fits.
 func countCacheMisses(s fullStore) int {
 	const crawlers, entries = 20_000, 5_750
-	s.createSessions(crawlers, false)
+	s.createSessions(crawlers, sessionBytes, false)
 	s.endPhase()
-	s.writeCache(entries)
-	return entries - s.readCache(entries)
+	s.useCache("page", entries)
+	return entries - s.countCache("page", entries)
 }
 
 func TestEviction_TakesUnusedDataLikeRedis(t *testing.T) {
@@ -52,27 +54,64 @@ func TestEviction_TakesUnusedDataLikeRedis(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			control := countLosses(startFullRedis(t))
 			t.Logf("Redis: %d", control)
-			for _, topology := range []fullDaemonConfig{{}, {restarts: true}, {isCluster: true}, {isCluster: true, restarts: true}} {
-				t.Run(fmt.Sprintf("%+v", topology), func(t *testing.T) {
-					got := countLosses(startFullDaemon(t, topology))
-					t.Logf("coatcheck: %d", got)
-					if got > control {
-						t.Errorf("%d %s, but only %d with Redis", got, name, control)
-					}
-				})
-			}
+			forEachFullDaemon(t, func(t *testing.T, d *fullDaemon) {
+				got := countLosses(d)
+				t.Logf("coatcheck: %d", got)
+				if got > control {
+					t.Errorf("%d %s, but only %d with Redis", got, name, control)
+				}
+			})
 		})
 	}
 }
 
-type fullRedis struct {
-	t    *testing.T
-	conn *harness.Redis
+// crawlBusySite lets a crawler turn the cache over five times. The users have no labels and exceed
+// their share, so only recency protects them. They return three times per turnover.
+func crawlBusySite(s fullStore) (logouts int, hitPercent float64) {
+	const (
+		users, userBytes      = 2_396, 8_000
+		hotEntries            = 400
+		rounds, pagesPerRound = 15, 750
+	)
+	s.createSessions(users, userBytes, true)
+	s.useCache("hot", hotEntries)
+	hits := 0
+	for round := range rounds {
+		s.useCache(fmt.Sprint("crawl", round), pagesPerRound)
+		if round == rounds/3 {
+			s.endPhase()
+		}
+		awaitNextSecond()
+		logouts = users - s.readSessions(users)
+		hits += s.useCache("hot", hotEntries)
+	}
+	return logouts, 100 * float64(hits) / (rounds * hotEntries)
 }
 
+// awaitNextSecond waits for the LRU clock of values, which counts seconds as that of Redis does.
+func awaitNextSecond() { <-time.After(time.Until(time.Now().Truncate(time.Second).Add(time.Second))) }
+
+func TestEviction_CrawlerSparesActiveUsersAndHotCache(t *testing.T) {
+	check.Slow(t)
+	controlLogouts, controlHitPercent := crawlBusySite(startFullRedis(t))
+	t.Logf("Redis: %d logouts, %.1f%% hits", controlLogouts, controlHitPercent)
+	forEachFullDaemon(t, func(t *testing.T, d *fullDaemon) {
+		logouts, hitPercent := crawlBusySite(d)
+		t.Logf("coatcheck: %d logouts, %.1f%% hits", logouts, hitPercent)
+		if logouts != 0 {
+			t.Errorf("%d active users were logged out", logouts)
+		}
+		if hitPercent < controlHitPercent-5 {
+			t.Errorf("the hot cache hit %.1f%% of the time, and %.1f%% with Redis", hitPercent, controlHitPercent)
+		}
+	})
+}
+
+type fullRedis struct{ conn *harness.Redis }
+
 func startFullRedis(t *testing.T) fullRedis {
-	socket := harness.StartRedis(t, "--maxmemory", "32mb", "--maxmemory-policy", "allkeys-lru")
-	return fullRedis{t: t, conn: harness.DialRedis(t, socket)}
+	socket := harness.StartRedis(t, "--maxmemory", fmt.Sprint(fullStoreLimit), "--maxmemory-policy", "allkeys-lru")
+	return fullRedis{conn: harness.DialRedis(t, socket)}
 }
 
 // run sends a command for each key, and returns how many replies were 1.
@@ -85,46 +124,41 @@ func (r fullRedis) run(command, prefix string, n int, arguments ...string) (ones
 	return ones
 }
 
-func (r fullRedis) writeCache(n int) { r.run("SET", "cache:", n, strings.Repeat("c", cacheEntryBytes)) }
-
-func (r fullRedis) readCache(n int) int { return r.run("TOUCH", "cache:", n) }
-
-func (r fullRedis) createSessions(n int, _ bool) {
-	r.run("SET", "session:", n, strings.Repeat("s", sessionBytes), "EX", "3600")
+// useCache relies on SETNX counting as a use of an existing key.
+func (r fullRedis) useCache(prefix string, n int) int {
+	return n - r.run("SETNX", prefix, n, strings.Repeat("c", cacheEntryBytes))
 }
 
-func (r fullRedis) countSessions(n int) int { return r.run("EXISTS", "session:", n) }
+func (r fullRedis) countCache(prefix string, n int) int { return r.run("EXISTS", prefix, n) }
 
-// endPhase waits for Redis's LRU clock, which counts seconds.
-func (r fullRedis) endPhase() {
-	end := time.Now().Add(2 * time.Second)
-	harness.Eventually(r.t, harness.Timeout, "the old data has aged", func() (bool, string) { return time.Now().After(end), "" })
+func (r fullRedis) createSessions(n, bytes int, _ bool) {
+	r.run("SET", "session:", n, strings.Repeat("s", bytes), "EX", "3600")
 }
 
-type fullDaemonConfig struct {
-	isCluster bool
-	restarts  bool // between the phases
+func (r fullRedis) readSessions(n int) int { return r.run("TOUCH", "session:", n) }
+
+// endPhase waits for a whole second of the LRU clock, which Redis advances up to 100 ms late.
+func (fullRedis) endPhase() {
+	awaitNextSecond()
+	awaitNextSecond()
 }
 
 type fullDaemon struct {
-	fullDaemonConfig
-	t      *testing.T
-	node   *harness.Daemon
-	stores []*harness.Daemon
+	*harness.Daemon
+	t        *testing.T
+	pace     *harness.Pace
+	restarts bool // between the phases
 }
 
-func startFullDaemon(t *testing.T, cfg fullDaemonConfig) *fullDaemon {
-	const settings = "memory.limit = '32MiB'\n"
-	d := &fullDaemon{fullDaemonConfig: cfg, t: t}
-	if cfg.isCluster {
-		cluster := harness.StartCluster(t, settings)
-		d.node = cluster.StartAgent("")
-		d.stores = cluster.Servers
-	} else {
-		d.node = harness.StartDaemon(t, settings+"data = 'DIR/data'\n")
-		d.stores = []*harness.Daemon{d.node}
-	}
-	return d
+func forEachFullDaemon(t *testing.T, test func(*testing.T, *fullDaemon)) {
+	settings := fmt.Sprintf("data = 'DIR/data'\nmemory.limit = '%d'\n", fullStoreLimit)
+	harness.ForEachPace(t, fullStoreLimit, func(t *testing.T, pace *harness.Pace) {
+		for _, restarts := range []bool{false, true} {
+			t.Run(fmt.Sprint("restarts=", restarts), func(t *testing.T) {
+				test(t, &fullDaemon{Daemon: harness.StartDaemon(t, settings), t: t, pace: pace, restarts: restarts})
+			})
+		}
+	})
 }
 
 // run calls request for each key, from enough clients to share the servers' fsyncs. It returns how
@@ -134,8 +168,9 @@ func (d *fullDaemon) run(n int, request func(c *harness.Client, key string) bool
 	var next, count atomic.Int64
 	var wg sync.WaitGroup
 	for range clients {
-		c := d.node.Dial("s")
+		c := d.Dial("s")
 		wg.Go(func() {
+			defer c.Close()
 			for key := int(next.Add(1)); key <= n; key = int(next.Add(1)) {
 				if request(c, botID(key)) {
 					count.Add(1)
@@ -147,35 +182,58 @@ func (d *fullDaemon) run(n int, request func(c *harness.Client, key string) bool
 	return int(count.Load())
 }
 
-func (d *fullDaemon) writeCache(n int) {
-	d.run(n, func(c *harness.Client, key string) bool {
-		return c.MustCall("kv.set", "key", key, "value", randomBytes(cacheEntryBytes), "evictable", true) == true
+func (d *fullDaemon) useCache(prefix string, n int) int {
+	return d.run(n, func(c *harness.Client, key string) bool {
+		if c.MustCall("kv.get", "key", prefix+key) != nil {
+			return true
+		}
+		d.pace.Wait(cacheEntryBytes)
+		c.MustCall("kv.set", "key", prefix+key, "value", randomBytes(cacheEntryBytes), "evictable", true)
+		return false
 	})
 }
 
-func (d *fullDaemon) readCache(n int) int {
-	return d.run(n, func(c *harness.Client, key string) bool { return c.MustCall("kv.get", "key", key) != nil })
+func (d *fullDaemon) countCache(prefix string, n int) int {
+	return d.run(n, func(c *harness.Client, key string) bool { return c.MustCall("kv.get", "key", prefix+key) != nil })
 }
 
-func (d *fullDaemon) createSessions(n int, isLogin bool) {
+func (d *fullDaemon) createSessions(n, bytes int, isLogin bool) {
 	d.run(n, func(c *harness.Client, id string) bool {
+		d.pace.Wait(bytes)
 		opened := c.MustCall("session.open", "id", id, "token", "t")
 		c.MustCall("session.commit", "id", id, "token", "t", "release", true, "ttl_ms", time.Hour.Milliseconds(),
 			"fencing_token", harness.Field(d.t, opened, "fencing_token"),
-			"data", strings.Repeat("s", sessionBytes), "successor", isLogin)
+			"data", strings.Repeat("s", bytes), "successor", isLogin)
 		return true
 	})
 }
 
-func (d *fullDaemon) countSessions(n int) int {
-	return d.run(n, func(c *harness.Client, id string) bool { return c.MustCall("session.exists", "id", id) == true })
+// readSessions sends what PHP does for requests that leave their sessions unchanged.
+func (d *fullDaemon) readSessions(n int) int {
+	return d.run(n, func(c *harness.Client, id string) bool {
+		if c.MustCall("session.exists", "id", id) != true {
+			return false
+		}
+		opened := c.MustCall("session.open", "id", id, "token", "t")
+		c.MustCall("session.commit", "id", id, "token", "t", "release", true, "ttl_ms", time.Hour.Milliseconds(),
+			"fencing_token", harness.Field(d.t, opened, "fencing_token"), "touch", true)
+		return true
+	})
 }
 
+// endPhase crashes one store and then restarts each. In a cluster, that is a failover and a rolling
+// restart.
 func (d *fullDaemon) endPhase() {
 	if !d.restarts {
 		return
 	}
-	for _, store := range d.stores {
+	stores := d.Stores()
+	stores[0].Kill()
+	if d.Cluster != nil {
+		d.Cluster.AwaitFailover()
+	}
+	stores[0].Start()
+	for _, store := range stores {
 		store.Restart()
 	}
 }

@@ -1,0 +1,121 @@
+package store
+
+import (
+	"fmt"
+	"slices"
+	"testing"
+
+	"github.com/coatcheck/coatcheck/sidecar/internal/command"
+)
+
+// busySite is a full store whose shards are divided among three leaders. Its users and the readers of
+// its hot cache return three times while a crawler turns the rest of the cache over once.
+type busySite struct {
+	*fixture
+	leader int // the one that is executing a command
+
+	users, hotKeys int
+	label          string
+	writesPerTick  int
+	crawled        int
+}
+
+const (
+	busySiteLimit    = 16 << 20
+	busySessionBytes = 8000
+	busyValueBytes   = 3800
+	busyGroups       = 32
+	busyLeaders      = 3
+)
+
+func leaderOfShard(shard int) int { return shard / (command.Shards / busyGroups) % busyLeaders }
+
+func (s *busySite) start(t *testing.T) {
+	s.fixture = newFloodFixture(t, Limits{Total: busySiteLimit})
+	s.store.OnShardChange(func(int, []byte) {}, func(shard int) bool { return leaderOfShard(shard) == s.leader })
+	for user := range s.users {
+		s.applyOnLeader(&command.SessionCommit{
+			Header: forKey(fmt.Sprint("user", user)), Value: make([]byte, busySessionBytes),
+			Label: []byte(s.label), TTLMillis: 1 << 40, Protect: true,
+		})
+	}
+}
+
+func (s *busySite) applyOnLeader(c command.Command) command.Result {
+	s.leader = leaderOfShard(command.ShardOfKey(c.Head().Key))
+	return s.apply(c)
+}
+
+// tick evicts in the background, as replica.Engine does.
+func (s *busySite) tick() {
+	for _, share := range slices.Collect(s.store.Excess(command.Shards)) {
+		share.Bytes = max(1, share.Bytes/busyGroups)
+		for group := range busyGroups {
+			s.leader = group % busyLeaders
+			s.store.Evict(share, command.Shards, s.now, nil)
+		}
+	}
+}
+
+// run returns the hit rate of the hot cache.
+func (s *busySite) run(turnovers int) float64 {
+	value := randomBytes(busyValueBytes)
+	readHotCache := func() (hits int) {
+		for n := range s.hotKeys {
+			key := fmt.Sprint("hot", n)
+			if s.applyOnLeader(&command.Get{Header: forKey(key)}).Found {
+				hits++
+				continue
+			}
+			s.applyOnLeader(&command.Set{Header: forKey(key), Value: value, Evictable: true})
+		}
+		return hits
+	}
+	readHotCache()
+	coldEntries := int(-s.store.total.budget(noDemand).deficit() / (busyValueBytes + valueOverhead))
+	rounds := 3 * turnovers
+	hits := 0
+	for range rounds {
+		for range coldEntries / 3 {
+			s.now += 40
+			s.crawled++
+			s.applyOnLeader(&command.Set{Header: forKey(fmt.Sprint("page", s.crawled)), Value: value, Evictable: true})
+			if s.crawled%s.writesPerTick == 0 {
+				s.tick()
+			}
+		}
+		for user := range s.users {
+			s.applyOnLeader(&command.SessionOpen{Header: forKey(fmt.Sprint("user", user))})
+		}
+		hits += readHotCache()
+	}
+	return float64(hits) / float64(rounds*s.hotKeys)
+}
+
+func TestEvict_SparesWhatIsInUse(t *testing.T) {
+	for name, tc := range map[string]struct {
+		site busySite
+		// largeValueBytes is the size of one value that makes its leader hold more than the others.
+		largeValueBytes int
+	}{
+		"users beyond their share": {site: busySite{users: 1200, hotKeys: 200}},
+		"users within their share": {site: busySite{users: 600, hotKeys: 1200, label: "user"}},
+		"one large value":          {site: busySite{users: 900, hotKeys: 200}, largeValueBytes: busySiteLimit / 5},
+	} {
+		for pace, writesPerTick := range map[string]int{"paced": 25, "flood": 300} {
+			t.Run(name+"/"+pace, func(t *testing.T) {
+				site := tc.site
+				site.writesPerTick = writesPerTick
+				site.start(t)
+				site.applyOnLeader(&command.Set{Header: forKey("large"), Value: randomBytes(tc.largeValueBytes)})
+				hitRate := site.run(10)
+				if hitRate < 0.99 {
+					t.Errorf("the hot cache hit %.1f%% of the time, want at least 99%%", 100*hitRate)
+				}
+				if evicted := site.memoryStats().EvictedSessions; evicted != 0 {
+					t.Errorf("%d of %d active users were logged out", evicted, site.users)
+				}
+			})
+		}
+	}
+}

@@ -8,6 +8,7 @@ import (
 	"net"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"strconv"
 	"strings"
 	"syscall"
@@ -35,6 +36,29 @@ func StartRedis(t testing.TB, options ...string) string {
 		return c.Close() == nil, ""
 	})
 	return socket
+}
+
+// StartLRURedis starts a redis-server with allkeys-lru that php-fpm workers can use. It has limit bytes
+// for data, on top of what it uses when it is empty.
+func StartLRURedis(t testing.TB, limit int) string {
+	t.Helper()
+	socket := StartRedis(t, "--unixsocketperm", "777", "--maxmemory-policy", "allkeys-lru")
+	redis := DialRedis(t, socket)
+	used, err := strconv.Atoi(regexp.MustCompile(`used_memory:(\d+)`).FindStringSubmatch(redis.Do("INFO", "memory").Text)[1])
+	Must(t, err)
+	if reply := redis.Do("CONFIG", "SET", "maxmemory", strconv.Itoa(used+limit)); reply.Text != "OK" {
+		t.Fatalf("set the memory limit of Redis: %v", reply)
+	}
+	return socket
+}
+
+// RedisSessionIni is like [Daemon.SessionIni] for phpredis and the server at socket.
+func RedisSessionIni(socket string) []string {
+	return []string{
+		"extension=igbinary", "extension=redis", "session.save_handler=redis",
+		`session.save_path="unix://` + socket + `?persistent=1"`, "auto_prepend_file=" + filepath.Join(Scripts, "prepend.php"),
+		"output_buffering=On", "display_errors=On", "html_errors=Off",
+	}
 }
 
 // Redis is a minimal RESP client that preserves the wire types of replies.

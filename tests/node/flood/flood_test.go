@@ -197,6 +197,7 @@ func (f *flood) runBots(untilBytes int) {
 	for _, b := range f.bots {
 		wg.Go(func() {
 			for f.claimVisit(untilBytes) {
+				f.shop.pace.Wait(f.scale.visit)
 				err := f.attack.visit(b)
 				b.visits++
 				f.mu.Lock()
@@ -264,7 +265,7 @@ func TestFlood_LeavesTheSiteWorking(t *testing.T) {
 			control := runFlood(t, startRedisShop(t, size.limit), size, a)
 			t.Log("Redis:", control)
 			control.botVisits.requireNone(t, "bots on Redis")
-			forEachTopology(t, size.limit, check.Exhaustive, func(t *testing.T, s *shop) {
+			forEachPace(t, size.limit, func(t *testing.T, s *shop) {
 				got := runFlood(t, s, size, a)
 				t.Log("coatcheck:", got)
 				got.botVisits.requireNone(t, "bots")
@@ -297,11 +298,12 @@ func requireWorkingShop(t *testing.T, s *shop, user *visitor, order int) {
 // The session grows until the store rejects it, and then stays as large as it can be.
 func TestFlood_OneHugeSessionLeavesTheSiteWorking(t *testing.T) {
 	const limit, steps = 4 << 20, 16
-	forEachTopology(t, limit, check.Slow, func(t *testing.T, s *shop) {
+	forEachPace(t, limit, func(t *testing.T, s *shop) {
 		user := &visitor{id: s.mustLogIn(t, "user"), user: "user"}
 		id := s.mustRequest(t, "", "form").ID
 		var growth failures
 		for step := 1; step <= 2*steps; step++ {
+			s.pace.Wait(limit / steps)
 			p, err := s.request(id, "browse", fmt.Sprint("bytes=", limit/steps))
 			growth.record(err)
 			if err == nil {
@@ -314,11 +316,12 @@ func TestFlood_OneHugeSessionLeavesTheSiteWorking(t *testing.T) {
 }
 
 func TestFlood_TombstonesLeaveTheSiteWorking(t *testing.T) {
+	const tombstoneBytes = 300
 	limit, regenerations := 512<<10, 4000
 	if check.IsExhaustive() {
 		limit, regenerations = 8<<20, 40_000
 	}
-	forEachTopology(t, limit, check.Exhaustive, func(t *testing.T, s *shop) {
+	forEachPace(t, limit, func(t *testing.T, s *shop) {
 		user := &visitor{id: s.mustLogIn(t, "user"), user: "user"}
 		var wg sync.WaitGroup
 		for range bots {
@@ -326,6 +329,7 @@ func TestFlood_TombstonesLeaveTheSiteWorking(t *testing.T) {
 			wg.Go(func() {
 				b := &bot{shop: s, id: id}
 				for range regenerations / bots {
+					s.pace.Wait(tombstoneBytes)
 					if err := b.browse("regenerations=1", "delete"); err != nil {
 						t.Errorf("regenerate: %v", err)
 						return
@@ -340,7 +344,9 @@ func TestFlood_TombstonesLeaveTheSiteWorking(t *testing.T) {
 		user = &visitor{id: s.mustLogIn(t, "user"), user: "user"}
 		requireWorkingShop(t, s, user, 2)
 
-		s.node.Restart()
+		for _, store := range s.node.Stores() {
+			store.Restart()
+		}
 		s.mustLogIn(t, "newcomer")
 		harness.Must(t, user.addItem(s))
 	})
@@ -351,9 +357,8 @@ func TestFlood_TombstonesLeaveTheSiteWorking(t *testing.T) {
 func TestFullCache_KeepsLocksAndCountersOfRedisClients(t *testing.T) {
 	check.Slow(t)
 	const limit, valueSize = 2 << 20, 8000
-	settings := limitSettings(limit) + "resp = 'unix:DIR/resp'\n"
-	test := func(t *testing.T, d *harness.Daemon) {
-		redis := d.Redis()
+	forEachPace(t, limit, func(t *testing.T, s *shop) {
+		redis := s.node.Redis()
 		requireState := func(wantLock string, order int) {
 			t.Helper()
 			if got := redis.Do("SET", "lock", rand.Text(), "NX", "EX", "600"); got.String() != wantLock {
@@ -365,10 +370,11 @@ func TestFullCache_KeepsLocksAndCountersOfRedisClients(t *testing.T) {
 		}
 		requireState("+OK", 1)
 
-		cache := d.Dial("s")
+		cache := s.node.Dial("s")
 		value := make([]byte, valueSize)
 		rand.Read(value)
 		for key := range floodLimits * limit / valueSize {
+			s.pace.Wait(valueSize)
 			_, err := cache.Call(t.Context(), "kv.set", harness.Params("key", fmt.Sprint("page", key), "value", value, "evictable", true))
 			harness.Must(t, err)
 		}
@@ -376,6 +382,7 @@ func TestFullCache_KeepsLocksAndCountersOfRedisClients(t *testing.T) {
 
 		var reply harness.Reply
 		for key := 0; key < 2*limit/valueSize && reply.Kind != '-'; key++ {
+			s.pace.Wait(valueSize)
 			reply = redis.Do("SET", fmt.Sprint("state", key), string(value))
 		}
 		if !strings.HasPrefix(reply.Text, "OOM") {
@@ -384,8 +391,6 @@ func TestFullCache_KeepsLocksAndCountersOfRedisClients(t *testing.T) {
 		if got := redis.Do("MGET", "lock", "orders"); got.Elements[0].Null || got.Elements[1].Text != "2" {
 			t.Errorf("the lock and the counter = %v, want a token and 2", got)
 		}
-		startCoatcheckShop(t, d).mustLogIn(t, "newcomer")
-	}
-	t.Run("standalone", func(t *testing.T) { test(t, harness.StartDaemon(t, settings)) })
-	t.Run("cluster", func(t *testing.T) { test(t, harness.StartCluster(t, limitSettings(limit)).StartAgent(settings)) })
+		s.mustLogIn(t, "newcomer")
+	})
 }

@@ -9,8 +9,6 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
-	"regexp"
-	"strconv"
 	"strings"
 	"testing"
 
@@ -22,9 +20,8 @@ func TestMain(m *testing.M) { os.Exit(harness.Main(m)) }
 // shop is a php-fpm pool that serves shop.php.
 type shop struct {
 	client *http.Client
-	// node serves the pool, and stores hold the data. Both are nil for Redis.
-	node   *harness.Daemon
-	stores []*harness.Daemon
+	node   *harness.Daemon // nil for Redis
+	pace   *harness.Pace   // of the attack
 }
 
 // page is a response of shop.php.
@@ -44,39 +41,16 @@ func startShop(t *testing.T, ini ...string) *shop {
 	return &shop{client: &http.Client{Timeout: harness.Timeout, Transport: transport}}
 }
 
-func startCoatcheckShop(t *testing.T, node *harness.Daemon, stores ...*harness.Daemon) *shop {
+func startCoatcheckShop(t *testing.T, limit int) *shop {
+	settings := fmt.Sprintf("data = 'DIR/data'\nresp = 'unix:DIR/resp'\nmemory.limit = '%d'\n", limit)
+	node := harness.StartDaemon(t, settings+harness.SocketGroupSetting())
 	s := startShop(t, append(node.SessionIni(), "coatcheck.label_key=user")...)
 	s.node = node
-	s.stores = stores
 	return s
 }
 
-func limitSettings(limit int) string {
-	return fmt.Sprintf("memory.limit = '%d'\n", limit) + harness.SocketGroupSetting()
-}
-
-func startStandaloneShop(t *testing.T, limit int) *shop {
-	d := harness.StartDaemon(t, "data = 'DIR/data'\n"+limitSettings(limit))
-	return startCoatcheckShop(t, d, d)
-}
-
-func startClusterShop(t *testing.T, limit int) *shop {
-	cluster := harness.StartCluster(t, limitSettings(limit))
-	return startCoatcheckShop(t, cluster.StartAgent(limitSettings(limit)), cluster.Servers...)
-}
-
-// startRedisShop gives Redis limit bytes for data, on top of what it uses when it is empty.
 func startRedisShop(t *testing.T, limit int) *shop {
-	socket := harness.StartRedis(t, "--unixsocketperm", "777", "--maxmemory-policy", "allkeys-lru")
-	redis := harness.DialRedis(t, socket)
-	used, err := strconv.Atoi(regexp.MustCompile(`used_memory:(\d+)`).FindStringSubmatch(redis.Do("INFO", "memory").Text)[1])
-	harness.Must(t, err)
-	if reply := redis.Do("CONFIG", "SET", "maxmemory", strconv.Itoa(used+limit)); reply.Text != "OK" {
-		t.Fatalf("set the memory limit of Redis: %v", reply)
-	}
-	return startShop(t, "extension=igbinary", "extension=redis", "session.save_handler=redis",
-		`session.save_path="unix://`+socket+`?persistent=1"`, "auto_prepend_file="+filepath.Join(harness.Scripts, "prepend.php"),
-		"output_buffering=On", "display_errors=On", "html_errors=Off")
+	return startShop(t, harness.RedisSessionIni(harness.StartLRURedis(t, limit))...)
 }
 
 // request performs an action in the session id, or without a cookie if id is empty. A PHP warning is
@@ -143,17 +117,17 @@ func (s *shop) useServices(order int) error {
 
 // sumMetric adds up a metric of all stores.
 func (s *shop) sumMetric(name string) (sum float64) {
-	for _, d := range s.stores {
+	for _, d := range s.node.Stores() {
 		sum += d.Metric(name)
 	}
 	return sum
 }
 
-// forEachTopology runs test on a standalone daemon, and through an agent unless clusterTier skips that.
-func forEachTopology(t *testing.T, limit int, clusterTier func(testing.TB), test func(*testing.T, *shop)) {
-	t.Run("standalone", func(t *testing.T) { test(t, startStandaloneShop(t, limit)) })
-	t.Run("cluster", func(t *testing.T) {
-		clusterTier(t)
-		test(t, startClusterShop(t, limit))
+// forEachPace runs test on a new shop at each pace.
+func forEachPace(t *testing.T, limit int, test func(*testing.T, *shop)) {
+	harness.ForEachPace(t, limit, func(t *testing.T, pace *harness.Pace) {
+		s := startCoatcheckShop(t, limit)
+		s.pace = pace
+		test(t, s)
 	})
 }

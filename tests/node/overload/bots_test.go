@@ -22,13 +22,13 @@ import (
 // botFlood describes a flood of cookieless requests against a site with logged-in users.
 type botFlood struct {
 	bots, users int
-	// node serves the clients, and stores hold the data.
-	node   *harness.Daemon
-	stores []*harness.Daemon
+	node        *harness.Daemon
+	pace        *harness.Pace
 }
 
 const (
 	botBatch        = 250
+	botBytes        = 350 // the mean memory usage of a session
 	floodCacheKeys  = 200
 	floodRounds     = 10
 	sessionLifetime = 24 * time.Minute
@@ -104,6 +104,7 @@ func (f *botFlood) run(t *testing.T) {
 			if bot == end-botBatch {
 				visit(t, c, login, "csrf")
 			}
+			f.pace.Wait(botBatch * botBytes)
 			startBotSessions(t, bots, bot)
 		}
 		if got := visit(t, c, login, "user"); got != "csrf" {
@@ -120,7 +121,7 @@ func (f *botFlood) run(t *testing.T) {
 		t.Errorf("%v of %d cached values are left", got, floodCacheKeys)
 	}
 	var evicted float64
-	for _, d := range f.stores {
+	for _, d := range f.node.Stores() {
 		evicted += d.Metric("coatcheck_sessions_evicted_total")
 	}
 	if evicted < float64(f.bots/2) {
@@ -130,7 +131,7 @@ func (f *botFlood) run(t *testing.T) {
 	for bot := 0; bot < f.bots; bot += botBatch { // stands in for the session lifetime
 		exchange(t, bots, bot, func(bot int) []byte { return botRequest(bot, "session.commit", "touch", true, "ttl_ms", 1) })
 	}
-	for _, d := range f.stores {
+	for _, d := range f.node.Stores() {
 		d.AwaitMetric("coatcheck_sessions", float64(f.users+floodRounds))
 	}
 }
@@ -159,30 +160,22 @@ func awaitDiskUsage(t *testing.T, dir string, limit int64) {
 
 func TestBots_FloodLeavesUsersWorking(t *testing.T) {
 	check.Slow(t)
-	d := harness.StartDaemon(t, "data = 'DIR/data'\nmemory.limit = '4MiB'\n")
-	flood := botFlood{bots: 100_000, users: 100, node: d, stores: []*harness.Daemon{d}}
-	flood.run(t)
-	awaitDiskUsage(t, d.Path("data"), 4<<20)
-}
-
-func skipUnlessLongFloods(t *testing.T) {
-	t.Helper()
-	if os.Getenv("BOT_FLOOD") == "" {
-		t.Skip("set BOT_FLOOD=1, or run make test SUITE=chaos")
-	}
-}
-
-func TestBots_FloodThroughAnAgentLeavesUsersWorking(t *testing.T) {
-	check.Slow(t)
-	skipUnlessLongFloods(t)
-	cluster := harness.StartCluster(t, "memory.limit = '2MiB'\n")
-	flood := botFlood{bots: 15_000, users: 20, node: cluster.StartAgent(""), stores: cluster.Servers}
-	flood.run(t)
+	const limit = 4 << 20
+	harness.ForEachPace(t, limit, func(t *testing.T, pace *harness.Pace) {
+		d := harness.StartDaemon(t, fmt.Sprintf("data = 'DIR/data'\nmemory.limit = '%d'\n", limit))
+		flood := botFlood{bots: 100_000, users: 100, node: d, pace: pace}
+		flood.run(t)
+		for _, store := range d.Stores() {
+			awaitDiskUsage(t, store.Path("data"), limit)
+		}
+	})
 }
 
 // The daemon has its default settings, a cgroup of 512 MiB and a disk of the same size.
 func TestBots_FiveMillionWithDefaults(t *testing.T) {
-	skipUnlessLongFloods(t)
+	if os.Getenv("BOT_FLOOD") == "" {
+		t.Skip("set BOT_FLOOD=1, or run make test SUITE=chaos")
+	}
 	const size = 512 << 20
 	disk := harness.MountDisk(t, size)
 	data := filepath.Join(disk, "data")
@@ -193,7 +186,7 @@ func TestBots_FiveMillionWithDefaults(t *testing.T) {
 	if got := d.Metric("coatcheck_memory_limit_bytes"); got > size/4 || got < size/5 {
 		t.Fatalf("default memory limit = %v, want about %d", got, size/4)
 	}
-	flood := botFlood{bots: 5_000_000, users: 1000, node: d, stores: []*harness.Daemon{d}}
+	flood := botFlood{bots: 5_000_000, users: 1000, node: d}
 	flood.run(t)
 	awaitDiskUsage(t, data, size/8)
 	harness.Eventually(t, 2*time.Minute, "memory follows live data", func() (bool, string) {

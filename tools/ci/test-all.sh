@@ -31,6 +31,7 @@ seeds          replication
 chaos-cluster  daemon extension
 chaos          daemon extension
 soak           daemon extension packages
+soak-limit     daemon extension
 full           daemon extension packages packaging
 all-memory     daemon extension
 fuzz           daemon extension

@@ -46,6 +46,7 @@ chaos          test             power failures, 200 crashes, 5,000 PHP faults, f
 chaos-cluster  test,alerts      long faults in real clusters; CLUSTER_SEED replays one (needs root)
 seeds          -                2,000 histories of faults in the simulated cluster
 soak           test             paced PHP traffic, under which resource use must level off; SOAK_DURATION shortens it (1 hour)
+soak-limit     test             a cluster at its memory limit, with failing servers, beside Redis; SOAK_DURATION shortens it (30 minutes)
 '
 
 # The regular suites, the slowest first.
@@ -171,6 +172,7 @@ run_deb() { tests/dist/deb/run.sh; }
 run_release() { tools/packaging/build.sh release && tests/dist/release/run.sh; }
 run_docker() { COATCHECK_DOCKER_TEST=1 docker/test.sh; }
 run_soak() { go_test -tags soak -timeout 0 -count=1 -v ./tests/soak; }
+run_soak-limit() { go_test -tags soak -timeout 0 -count=1 -v ./tests/soak/fullstore; }
 run_fuzz() { tools/ci/fuzz.sh; }
 run_chaos() {
     COATCHECK_TEST_LONG=1 go_test -timeout 1h -run TestDurability ./sidecar/internal/journal

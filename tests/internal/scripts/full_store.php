@@ -1,0 +1,41 @@
+<?php
+
+// A page of a site whose store is full. It reads the cache entries ?keys, and writes those that are
+// missing. With ?user, it counts that user's requests in the session. The cache is on the Redis server
+// at ?redis if that is given.
+
+declare(strict_types=1);
+
+const SESSION_BYTES = 8000;
+const ENTRY_BYTES = 3800;
+
+if (isset($_GET['redis'])) {
+    $redis = new Redis();
+    $redis->pconnect($_GET['redis']);
+    $get = $redis->get(...);
+    $set = $redis->set(...);
+} else {
+    $get = static fn (string $key) => coatcheck_call('kv.get', ['key' => $key]);
+    $set = static fn (string $key, string $value) => coatcheck_call(
+        'kv.set',
+        ['key' => $key, 'value' => $value, 'evictable' => true],
+    );
+}
+
+session_start();
+if (isset($_GET['user'])) {
+    $_SESSION['user'] = $_GET['user'];
+    $_SESSION['profile'] ??= random_bytes(SESSION_BYTES);
+}
+$count = increment_counter();
+session_write_close();
+
+$hits = 0;
+foreach (explode(',', $_GET['keys']) as $key) {
+    if (is_string($get($key))) {
+        $hits++;
+    } else {
+        $set($key, random_bytes(ENTRY_BYTES));
+    }
+}
+respond(['n' => $count, 'hits' => $hits]);

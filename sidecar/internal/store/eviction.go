@@ -242,20 +242,23 @@ func (s *Store) Evict(excess Excess, heldShards, now int64, clock command.ShardC
 // measureOwnExcess returns by how much the shards from which the store may evict exceed what they
 // must retain.
 //
-// What any shard holds beyond twice that amount counts toward all of them equally. One large entry
-// would otherwise make its leader evict what is in use, while the other leaders keep what is not.
+// What they hold beyond twice that amount counts toward the shards of all leaders equally, if that
+// lowers the result. One large entry would otherwise make its leader evict what is in use, while the
+// others keep what is not. It never raises the result, because the large entry may be the unused one.
 func (s *Store) measureOwnExcess(sc scope, retainPerShard, heldShards int64) int64 {
-	var ownBytes, ownShards, sharedBytes int64
+	var ownBytes, ownShards, ownOverflow, totalOverflow int64
 	for shard := range command.Shards {
 		bytes := sc.measureShard(shard)
 		overflow := max(0, bytes-2*retainPerShard)
-		sharedBytes += overflow
+		totalOverflow += overflow
 		if s.mayEvict(shard) {
-			ownBytes += bytes - overflow
+			ownBytes += bytes
+			ownOverflow += overflow
 			ownShards++
 		}
 	}
-	return ownBytes + sharedBytes*ownShards/heldShards - ownShards*retainPerShard
+	relief := max(0, ownOverflow-totalOverflow*ownShards/heldShards)
+	return ownBytes - relief - ownShards*retainPerShard
 }
 
 // measureShard returns the memory that the scope uses in a shard.

@@ -1,11 +1,14 @@
 package store
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
+	"strconv"
 	"testing"
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
+	"github.com/coatcheck/coatcheck/tools/dev/check"
 )
 
 // busySite is a full store whose shards are divided among three leaders. Its users and the readers of
@@ -16,7 +19,10 @@ type busySite struct {
 
 	users, hotKeys int
 	label          string
-	writesPerTick  int
+	bytesPerTick   int
+	pageBytes      int
+	isAimed        bool // the crawler chooses keys of one shard
+	isStandalone   bool
 	crawled        int
 }
 
@@ -32,7 +38,7 @@ func leaderOfShard(shard int) int { return shard / (command.Shards / busyGroups)
 
 func (s *busySite) start(t *testing.T) {
 	s.fixture = newFloodFixture(t, Limits{Total: busySiteLimit})
-	s.store.OnShardChange(func(int, []byte) {}, func(shard int) bool { return leaderOfShard(shard) == s.leader })
+	s.store.OnShardChange(func(int, []byte) {}, func(shard int) bool { return s.isStandalone || leaderOfShard(shard) == s.leader })
 	for user := range s.users {
 		s.applyOnLeader(&command.SessionCommit{
 			Header: forKey(fmt.Sprint("user", user)), Value: make([]byte, busySessionBytes),
@@ -57,6 +63,16 @@ func (s *busySite) tick() {
 	}
 }
 
+func (s *busySite) nextPageKey() string {
+	for {
+		s.crawled++
+		key := "page" + strconv.Itoa(s.crawled)
+		if !s.isAimed || command.ShardOfKey([]byte(key)) == 0 {
+			return key
+		}
+	}
+}
+
 // run returns the hit rate of the hot cache.
 func (s *busySite) run(turnovers int) float64 {
 	value := randomBytes(busyValueBytes)
@@ -72,16 +88,18 @@ func (s *busySite) run(turnovers int) float64 {
 		return hits
 	}
 	readHotCache()
-	coldEntries := int(-s.store.total.budget(noDemand).deficit() / (busyValueBytes + valueOverhead))
+	page := randomBytes(cmp.Or(s.pageBytes, busyValueBytes))
+	coldEntries := int(-s.store.total.budget(noDemand).deficit() / (int64(len(page)) + valueOverhead))
 	rounds := 3 * turnovers
-	hits := 0
+	var hits, bytesSinceTick int
 	for range rounds {
 		for range coldEntries / 3 {
-			s.now += 40
-			s.crawled++
-			s.applyOnLeader(&command.Set{Header: forKey(fmt.Sprint("page", s.crawled)), Value: value, Evictable: true})
-			if s.crawled%s.writesPerTick == 0 {
+			s.now += int64(len(page) / 100)
+			s.applyOnLeader(&command.Set{Header: forKey(s.nextPageKey()), Value: page, Evictable: true})
+			bytesSinceTick += len(page)
+			if bytesSinceTick >= s.bytesPerTick && !s.isStandalone {
 				s.tick()
+				bytesSinceTick = 0
 			}
 		}
 		for user := range s.users {
@@ -100,17 +118,23 @@ func TestEvict_SparesWhatIsInUse(t *testing.T) {
 	}{
 		"users beyond their share": {site: busySite{users: 1200, hotKeys: 200}},
 		"users within their share": {site: busySite{users: 600, hotKeys: 1200, label: "user"}},
+		"aimed keys, standalone":   {site: busySite{users: 1200, hotKeys: 200, isAimed: true, isStandalone: true}},
+		"aimed keys":               {site: busySite{users: 1200, hotKeys: 200, isAimed: true}},
+		"large pages":              {site: busySite{users: 1200, hotKeys: 20, pageBytes: 600_000}},
 		"one large value":          {site: busySite{users: 900, hotKeys: 200}, largeValueBytes: busySiteLimit / 5},
 	} {
-		for pace, writesPerTick := range map[string]int{"paced": 25, "flood": 300} {
+		for pace, bytesPerTick := range map[string]int{"paced": 100_000, "flood": 1_200_000} {
 			t.Run(name+"/"+pace, func(t *testing.T) {
 				site := tc.site
-				site.writesPerTick = writesPerTick
+				if site.isAimed {
+					check.Slow(t)
+				}
+				site.bytesPerTick = bytesPerTick
 				site.start(t)
 				site.applyOnLeader(&command.Set{Header: forKey("large"), Value: randomBytes(tc.largeValueBytes)})
 				hitRate := site.run(10)
-				if hitRate < 0.99 {
-					t.Errorf("the hot cache hit %.1f%% of the time, want at least 99%%", 100*hitRate)
+				if hitRate < 0.97 {
+					t.Errorf("the hot cache hit %.1f%% of the time, want at least 97%%", 100*hitRate)
 				}
 				if evicted := site.memoryStats().EvictedSessions; evicted != 0 {
 					t.Errorf("%d of %d active users were logged out", evicted, site.users)

@@ -118,7 +118,9 @@ func (sh *shard) assertEvictionIndexes(t testing.TB) {
 			bytes[command.NamedLocks] += l.charged
 		}
 	}
+	var evictableCount int64
 	for _, b := range sh.buckets {
+		evictableCount += int64(b.evictableCount)
 		overheadClass := command.EvictableValues
 		for i, v := range b.valueList {
 			class := sh.store.valueClass(v.isCacheEntry, v.dueAt)
@@ -129,6 +131,9 @@ func (sh *shard) assertEvictionIndexes(t testing.TB) {
 			overheadClass = max(overheadClass, class)
 		}
 		bytes[overheadClass] += bucketCost(b.name.Bucket)
+	}
+	if got := sh.evictableCount().Load(); got != evictableCount {
+		t.Fatalf("shard %d has %d evictable values, but %d are counted", sh.number, evictableCount, got)
 	}
 	if bytes != sh.classBytes {
 		t.Fatalf("shard %d: the classes take %d bytes, but %d are charged", sh.number, bytes, sh.classBytes)

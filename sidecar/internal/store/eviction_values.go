@@ -1,7 +1,9 @@
 package store
 
 import (
+	"iter"
 	"math/rand/v2"
+	"sync/atomic"
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 )
@@ -59,22 +61,25 @@ func (sh *shard) chargeValueAs(v *value, class command.MemoryClass, cost int64) 
 	}
 	b.bytes += cost - v.cost
 	v.cost = cost
-	b.moveToClass(v, class)
+	sh.moveToClass(v, class)
 	evictable, unevictable := b.charges()
 	sh.chargeClass(command.EvictableValues, evictable-evictableBefore)
 	sh.chargeClass(command.UnevictableValues, unevictable-unevictableBefore)
 }
 
 // moveToClass moves a value across the boundary that divides valueList.
-func (b *bucket) moveToClass(v *value, class command.MemoryClass) {
+func (sh *shard) moveToClass(v *value, class command.MemoryClass) {
 	if v.class() == class {
 		return
 	}
+	b := v.bucket
 	boundary := b.evictableCount
 	if class == command.EvictableValues {
 		b.evictableCount++
+		sh.evictableCount().Add(1)
 	} else {
 		b.evictableCount--
+		sh.evictableCount().Add(-1)
 		boundary--
 	}
 	other := b.valueList[boundary]
@@ -82,15 +87,17 @@ func (b *bucket) moveToClass(v *value, class command.MemoryClass) {
 	other.listIndex, v.listIndex = v.listIndex, other.listIndex
 }
 
+func (sh *shard) evictableCount() *atomic.Int64 { return &sh.tenant.evictableCounts[sh.number] }
+
 // LRU is approximated by sampling, as in Redis.
 const (
 	lruSamplesPerBucket = 5
 	lruSampleBuckets    = 8
-	// minSampledShards is how many shards compete for each eviction. Writes reach the shards at random,
-	// so taking from each in turn would in time leave some with only the values that are in use.
-	minSampledShards = 3
-	// maxSampledShards is how many shards must yield only recent values before a session is evicted instead.
-	maxSampledShards = 16
+	// minSampledValues is how many values, of several shards, compete for each eviction. Writes reach the
+	// shards at random, so taking from each in turn would leave some with only the values that are in use.
+	minSampledValues = 15
+	// maxSampledValues is how many values must all be recent before a session is evicted instead.
+	maxSampledValues = 80
 )
 
 // valueCandidate is a value that was sampled for eviction.
@@ -116,36 +123,57 @@ func (e *evictor) evictValue(t *tenant, unusedAfter int64) bool {
 	return false
 }
 
-// findOldValue samples the tenant's shards in a pseudorandom order, and selects the oldest value that
-// has not been used after the given time.
+// findOldValue samples the tenant's values, and selects the oldest that has not been used after the
+// given time.
 func (e *evictor) findOldValue(t *tenant, unusedAfter int64) (oldest valueCandidate) {
-	random := rand.NewPCG(uint64(e.header.Now), t.evictionSamples.Add(1))
-	// The number of shards is a power of two, so an odd stride visits each of them once.
-	first, stride := random.Uint64(), random.Uint64()|1
-	sampled := 0
-	for step := range uint64(command.Shards) {
-		candidate := t.shards[(first+step*stride)%command.Shards].sampleValue()
+	var sampled int64
+	for sh := range e.drawShards(t) {
+		candidate := sh.sampleValue()
 		if candidate.shard == nil {
 			continue
 		}
-		sampled++
+		sampled += min(lruSamplesPerBucket, sh.evictableCount().Load())
 		isOldest := oldest.shard == nil || candidate.recency.isBefore(oldest.recency)
 		if isOldest && candidate.recency.lastUse <= unusedAfter {
 			oldest = candidate
 		}
-		hasVictim := oldest.shard != nil && sampled >= minSampledShards
-		if hasVictim || sampled == maxSampledShards {
+		hasVictim := oldest.shard != nil && sampled >= minSampledValues
+		if hasVictim || sampled >= maxSampledValues {
 			break
 		}
 	}
 	return oldest
 }
 
-// sampleValue returns the shard's candidate for eviction, if it may evict a value.
-func (sh *shard) sampleValue() valueCandidate {
-	if !sh.store.mayEvict(sh.number) {
-		return valueCandidate{}
+// drawShards yields the shards from which the tenant's values may be evicted, in a pseudorandom order.
+// Each is weighted by its number of values, because clients can choose keys that fill a single shard.
+func (e *evictor) drawShards(t *tenant) iter.Seq[*shard] {
+	return func(yield func(*shard) bool) {
+		var weights [command.Shards]uint64
+		var total uint64
+		for i := range weights {
+			if e.store.mayEvict(i) {
+				weights[i] = uint64(t.evictableCounts[i].Load())
+				total += weights[i]
+			}
+		}
+		random := rand.NewPCG(uint64(e.header.Now), t.evictionSamples.Add(1))
+		for total > 0 {
+			drawn := 0
+			for offset := random.Uint64() % total; offset >= weights[drawn]; drawn++ {
+				offset -= weights[drawn]
+			}
+			if !yield(&t.shards[drawn]) {
+				return
+			}
+			total -= weights[drawn]
+			weights[drawn] = 0
+		}
 	}
+}
+
+// sampleValue returns the shard's candidate for eviction, if it has one.
+func (sh *shard) sampleValue() valueCandidate {
 	sh.mu.Lock()
 	defer sh.mu.Unlock()
 	if sh.classBytes[command.EvictableValues] == 0 {

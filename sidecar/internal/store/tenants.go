@@ -18,6 +18,8 @@ type tenant struct {
 	// oldestUse holds, for each class and shard, the lowest session.usedUntil, or 0. Eviction can
 	// thus select a shard without locking all of them.
 	oldestUse [command.SessionClassCount][command.Shards]atomic.Int64
+	// evictableCounts holds the number of evictable values in each shard, for the same reason.
+	evictableCounts [command.Shards]atomic.Int64
 	// evictionSamples counts the searches for a value to evict, and gives each a seed of its own.
 	evictionSamples atomic.Uint64
 }

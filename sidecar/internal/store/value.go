@@ -55,6 +55,7 @@ func (sh *shard) dropBucket(b *bucket) {
 	evictable, unevictable := b.charges()
 	sh.chargeClass(command.EvictableValues, -evictable)
 	sh.chargeClass(command.UnevictableValues, -unevictable)
+	sh.evictableCount().Add(-int64(b.evictableCount))
 	sh.bucketDeadlines.schedule(b, 0)
 	delete(sh.buckets, b.name.Bucket)
 	sh.bucketList = swapRemove(sh.bucketList, b.listIndex)
@@ -748,6 +749,7 @@ func (sh *shard) dropValues(revision uint64) {
 	if sh.valueCount > 0 {
 		sh.chargeClass(command.EvictableValues, -sh.classBytes[command.EvictableValues])
 		sh.chargeClass(command.UnevictableValues, -sh.classBytes[command.UnevictableValues])
+		sh.evictableCount().Store(0)
 		sh.markFlushed(sh.valueCount, revision)
 		sh.buckets = nil
 		sh.bucketList = nil

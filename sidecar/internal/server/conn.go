@@ -61,6 +61,7 @@ type Conn struct {
 	unyielded    int                   // requests served since the goroutine last blocked or yielded
 	tryRead      func(fd uintptr) bool // readOnce, cached to avoid an allocation per read
 	readErr      error                 // result of readOnce
+	hasBlocked   bool                  // the current readInput has waited for the client
 	in           []byte                // unconsumed input; starts at a request boundary
 	pooled       *buffers              // nil while idle
 	largeInput   *[]byte               // backs in if that is from Server.largeInputs
@@ -135,7 +136,14 @@ func (c *Conn) readInput() error {
 	if err := c.reserveExpectedInput(); err != nil {
 		return err
 	}
+	c.hasBlocked = false
 	err := c.raw.Read(c.tryRead)
+	if !c.hasBlocked && errors.Is(err, os.ErrDeadlineExceeded) {
+		// The deadline is that of an earlier wait. If it still applies, prepareToBlock restores it.
+		c.readDeadline = time.Time{}
+		c.nc.SetReadDeadline(c.readDeadline)
+		err = c.raw.Read(c.tryRead)
+	}
 	for errors.Is(err, os.ErrDeadlineExceeded) && c.draining.Load() {
 		// startDrain expired the deadline only to wake this goroutine.
 		if c.nc.SetReadDeadline(time.Time{}) != nil {
@@ -255,6 +263,7 @@ func (c *Conn) releaseLargeInput() {
 // prepareToBlock runs before waiting for input. It releases the buffers of an idle connection,
 // charges the tenant for those of a partial request, and updates the read deadline.
 func (c *Conn) prepareToBlock() error {
+	c.hasBlocked = true
 	c.unyielded = 0
 	if len(c.in) == 0 {
 		c.PartialSince = time.Time{}

@@ -113,6 +113,24 @@ func TestRun_SendsResponsesAndCloseReason(t *testing.T) {
 	}
 }
 
+// A client that keeps the socket full never lets the connection block and set its next deadline.
+func TestConn_IgnoresDeadlineOfServedRequest(t *testing.T) {
+	c, client := newEchoConn(t, newTestServer(t), tenant.Limits{})
+	c.timeout = 0
+	check.Must(t, c.growInput())
+	c.in = append(c.in, 'a')
+	check.Must(t, c.prepareToBlock())
+	c.in = append(c.in, '\n')
+	check.Must(t, c.serveInput())
+
+	_, err := io.WriteString(client, "b")
+	check.Must(t, err)
+	check.Must(t, c.readInput())
+	if err := c.readInput(); !errors.Is(err, os.ErrDeadlineExceeded) {
+		t.Errorf("waiting for the rest of the next request: %v, want a timeout", err)
+	}
+}
+
 func TestConn_ReleasesBuffersOnlyWhenIdle(t *testing.T) {
 	c, _ := newEchoConn(t, newTestServer(t), tenant.Limits{})
 	if err := c.growInput(); err != nil || c.pooled == nil || cap(c.in) < initialBufferSize {

@@ -37,9 +37,12 @@ type environment struct {
 // Start starts a daemon, which the caller must Stop. If a step fails, Start rolls back the earlier
 // steps and returns the error.
 func Start(cfg config.Config, version string, log *slog.Logger) (*App, error) {
-	var err error
-	if cfg.Memory.Limit, err = resolveMemoryLimit(cfg, log); err != nil {
-		return nil, err
+	if cfg.Memory.Limit == config.Auto {
+		limit, err := autoMemoryLimit(cfg, log)
+		if err != nil {
+			return nil, err
+		}
+		cfg.Memory.Limit = limit
 	}
 	env := &environment{
 		lifecycle: newLifecycle(),

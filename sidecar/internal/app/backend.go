@@ -85,9 +85,7 @@ func (b *backend) create() error {
 	if b.node != nil {
 		b.executor = b.node.Executor
 	}
-	if err := b.createNearCache(); err != nil {
-		return err
-	}
+	b.createNearCache()
 	b.lockMetrics = locks.NewMetrics(b.registry)
 	lockConfig := locks.Config{
 		Lease:        b.cfg.Lock.Lease,

@@ -17,20 +17,8 @@ import (
 // daemon's buffers and garbage. On disk, it leaves room for two snapshots and the segments.
 const autoLimitDivisor = 4
 
-// resolveMemoryLimit returns memory.limit, with auto replaced by a number of bytes.
-func resolveMemoryLimit(cfg config.Config, log *slog.Logger) (config.AutoSize, error) {
-	switch {
-	case cfg.Memory.Limit != config.Auto:
-		return cfg.Memory.Limit, nil
-	case cfg.Cluster.IsAgent(): // stores nothing
-		return 0, nil
-	}
-	limit, err := autoMemoryLimit(cfg, log)
-	return config.AutoSize(limit), err
-}
-
 // autoMemoryLimit returns the daemon's share of the available memory in bytes.
-func autoMemoryLimit(cfg config.Config, log *slog.Logger) (int64, error) {
+func autoMemoryLimit(cfg config.Config, log *slog.Logger) (config.AutoSize, error) {
 	available, err := memlimit.FromSystem()
 	if err != nil {
 		return 0, fmt.Errorf("determine the host's memory (set memory.limit instead): %w", err)
@@ -46,7 +34,7 @@ func autoMemoryLimit(cfg config.Config, log *slog.Logger) (int64, error) {
 	if diskSize := fileSystemSize(cfg.Data); diskSize != 0 {
 		available = min(available, diskSize)
 	}
-	return int64(available / autoLimitDivisor), nil
+	return config.AutoSize(available / autoLimitDivisor), nil
 }
 
 // fileSystemSize returns the size of the file system on which dir is or will be created. It returns

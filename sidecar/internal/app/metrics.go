@@ -57,8 +57,8 @@ func (m *daemonMetrics) collect(emit emitFunc) {
 	emit("coatcheck_memory_labeled_sessions_bytes", "Estimated memory used by sessions that have a label.", s.LabeledBytes)
 	emit("coatcheck_sessions_evicted_total", "Sessions evicted to stay within a memory limit.", s.EvictedSessions)
 	emit("coatcheck_labeled_sessions_evicted_total", "Evicted sessions that had a label.", s.EvictedLabeled)
-	if s.Limit > 0 {
-		emit("coatcheck_memory_limit_bytes", "The effective memory.limit. Absent if unlimited.", s.Limit)
+	if s.Limit > 0 && !m.backend.cfg.Cluster.IsAgent() {
+		emit("coatcheck_memory_limit_bytes", "The effective memory.limit. Absent if unlimited, and on an agent.", s.Limit)
 	}
 	for _, t := range m.backend.tenants.All() {
 		m.collectTenant(t, func(name, help string, value int64, labels ...string) {

@@ -15,12 +15,8 @@ const (
 )
 
 // createNearCache puts the near cache in front of the executor.
-func (b *backend) createNearCache() error {
-	sizes, err := b.nearCacheSizes()
-	if err != nil {
-		return err
-	}
-	cfg := nearcache.Config{Sizes: sizes, Memory: nearCacheMemory{store: b.store, clock: b.clock}, Log: b.log}
+func (b *backend) createNearCache() {
+	cfg := nearcache.Config{Sizes: b.nearCacheSizes(), Memory: nearCacheMemory{store: b.store, clock: b.clock}, Log: b.log}
 	if b.node != nil {
 		cfg.LeaseOf = b.node.ReadLeaseOf
 	}
@@ -30,7 +26,6 @@ func (b *backend) createNearCache() error {
 	} else {
 		b.node.HoldReadLeases(b.nearCache, nearcache.Now)
 	}
-	return nil
 }
 
 // closeNearCache must run after everything that reads, writes or invalidates has stopped.
@@ -44,17 +39,11 @@ func (b *backend) closeNearCache() error {
 // nearCacheSizes returns the size of each tenant's region. With auto, the tenants divide the share
 // of memory.limit, so that their regions together cannot crowd out the sessions. On a platform
 // without shared memory, auto means none, and an explicit size causes a warning on first use.
-func (b *backend) nearCacheSizes() (map[string]int64, error) {
+func (b *backend) nearCacheSizes() map[string]int64 {
 	if b.cfg.Memory.NearCache == config.Auto && !platform.Native {
-		return nil, nil
+		return nil
 	}
 	totalLimit := int64(b.cfg.Memory.Limit)
-	if b.cfg.Memory.NearCache == config.Auto && totalLimit == 0 && b.cfg.Cluster.IsAgent() {
-		var err error
-		if totalLimit, err = autoMemoryLimit(b.cfg, b.log); err != nil { // its container may be small
-			return nil, err
-		}
-	}
 	tenants := b.tenants.All()
 	sizes := make(map[string]int64, len(tenants))
 	for _, t := range tenants {
@@ -70,7 +59,7 @@ func (b *backend) nearCacheSizes() (map[string]int64, error) {
 		}
 		sizes[t.Name] = size
 	}
-	return sizes, nil
+	return sizes
 }
 
 // nearCacheMemory charges regions to the store's limits.

@@ -172,9 +172,9 @@ func TestNearCache_AutoSizeFollowsTheLimits(t *testing.T) {
 		cfg := config.Default()
 		cfg.Memory.Limit = c.limit
 		cfg.Tenants = c.tenants
-		got, err := newBackend(&environment{cfg: cfg, log: discardLogger}).nearCacheSizes()
-		if err != nil || !maps.Equal(got, c.want) {
-			t.Errorf("with a limit of %d, sizes = %v, %v; want %v", c.limit, got, err, c.want)
+		got := newBackend(&environment{cfg: cfg, log: discardLogger}).nearCacheSizes()
+		if !maps.Equal(got, c.want) {
+			t.Errorf("with a limit of %d, sizes = %v, want %v", c.limit, got, c.want)
 		}
 	}
 }

@@ -64,7 +64,7 @@ func resolveBufferLimit(cfg config.Config, setting config.AutoSize) int64 {
 // warnIfMemoryOvercommitted warns if one tenant's sessions could starve the others of memory.
 func warnIfMemoryOvercommitted(cfg config.Config, log *slog.Logger, tenants []*tenant.Tenant) {
 	totalLimit := int64(cfg.Memory.Limit)
-	if len(tenants) < 2 || totalLimit == 0 {
+	if len(tenants) < 2 || totalLimit == 0 || cfg.Cluster.IsAgent() {
 		return
 	}
 	var sum int64

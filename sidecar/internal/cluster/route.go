@@ -248,7 +248,8 @@ func (ex *Executor) serveCommand(ctx context.Context, from uint64, body []byte, 
 
 // serveWithReservation executes a command that may be slow or have a large response. The requester
 // has reserved maxBytes for it. The leader buffers the response too, so it charges the tenant as it
-// would for a local client.
+// would for a local client. Only the requester's settings limit the size of one response, because
+// the leader's quota need not be sized for a Redis endpoint.
 func (ex *Executor) serveWithReservation(
 	ctx context.Context, from uint64, c command.Command, maxBytes int64, reply func([]byte, error),
 ) {
@@ -260,7 +261,7 @@ func (ex *Executor) serveWithReservation(
 			if memory.Capacity() == tenant.UnreservedBytes {
 				memory = ex.host.Reservation(c.Head().Keyspace.Tenant)
 			}
-			if err = memory.Ensure(r.RequiredBytes); err == nil {
+			if err = memory.EnsureUpToLimit(r.RequiredBytes); err == nil {
 				c.Head().MaxResponseBytes = r.RequiredBytes
 				continue
 			}

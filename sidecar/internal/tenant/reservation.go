@@ -50,6 +50,14 @@ func (r *Reservation) Ensure(n int64) error {
 	return nil
 }
 
+// EnsureUpToLimit is like Ensure, but settles for the most that the quota grants at once.
+func (r *Reservation) EnsureUpToLimit(n int64) error {
+	if r.memory != nil && r.memory.limit != 0 {
+		n = min(n, r.memory.limit/2)
+	}
+	return r.Ensure(n)
+}
+
 // ShrinkTo releases everything beyond n bytes, the final size of the response. It returns the
 // number of bytes that remain reserved.
 func (r *Reservation) ShrinkTo(n int) int64 {

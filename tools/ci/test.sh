@@ -32,7 +32,7 @@ race           test             the Go packages, with the race detector
 memory         test,valgrind    the extension'"'"'s memory ownership tests under Valgrind
 all-memory     test,valgrind    every test of the extension under Valgrind
 browser        test,browser     the status page and the demo in Chromium
-agents         test             the framework, differential and package tests through cluster agents
+agents         test             the node, framework, differential and package tests through cluster agents (needs root)
 apps           apps             MediaWiki, DokuWiki, phpMyAdmin and others under nginx (needs root)
 matrix         -                PHP 8.1 to 8.6, with old and new frameworks; ONLY selects a part (needs root)
 portable       test,portable    the fallbacks for macOS, and cross-compilation
@@ -156,6 +156,7 @@ run_packages() {
 }
 run_agents() {
     export COATCHECK_TEST_AGENT=1
+    short=false run_node
     go_test -count=1 ./tests/compat/{apps,differential}
     tests/compat/packages/run.sh laravel symfony wordpress
 }

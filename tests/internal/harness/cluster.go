@@ -3,6 +3,7 @@ package harness
 import (
 	"fmt"
 	"net"
+	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -89,6 +90,25 @@ func (c *Cluster) launchServers(settings string) {
 	if output, err := cmd.CombinedOutput(); err != nil {
 		c.t.Fatalf("bootstrap the cluster: %v: %s", err, output)
 	}
+}
+
+// restartServers restarts one server at a time.
+func (c *Cluster) restartServers() {
+	c.t.Helper()
+	for _, server := range c.Servers {
+		Eventually(c.t, Timeout, "the server is safe to stop", func() (bool, string) {
+			status, body := server.TryAdminGet("/safe-to-stop")
+			return status == http.StatusOK, body
+		})
+		server.Restart()
+	}
+}
+
+// shareSecret lets nodes that run in the given group read the secret. It requires root.
+func (c *Cluster) shareSecret(gid int) {
+	c.t.Helper()
+	Must(c.t, os.Chown(c.secret, 0, gid))
+	Must(c.t, os.Chmod(c.secret, 0o640))
 }
 
 // newNode configures the cluster through the environment, so that tests can append to Settings.

@@ -41,8 +41,8 @@ type Daemon struct {
 // NewDaemon prepares a daemon without starting it. The client socket is DIR/s and the admin socket
 // is DIR/admin; settings is appended to the configuration file.
 //
-// If [IsAgentRun], the daemon is an agent that starts and is killed together with three servers of
-// its own. They get all of its Settings, and the agent gets those that do not configure the store.
+// If [IsAgentRun], the daemon is an agent with three servers of its own, which share its Settings.
+// Start, Launch, Restart and Kill include the servers; everything else applies only to the agent.
 func NewDaemon(t testing.TB, settings string) *Daemon {
 	t.Helper()
 	if !IsAgentRun() {
@@ -97,8 +97,12 @@ func (d *Daemon) Launch() {
 	d.t.Helper()
 	settings := d.Settings
 	if d.ownsCluster {
-		d.Cluster.launchServers(settings)
-		settings = removeStoreSettings(d.t, settings)
+		if !slices.Contains(d.Env, "COATCHECK_CLUSTER_ROLE=agent") {
+			d.t.Fatal("the agent has lost its cluster settings: append to Env instead of replacing it")
+		}
+		var serverSettings string
+		settings, serverSettings = splitSettings(d.t, settings)
+		d.Cluster.launchServers(serverSettings)
 	}
 	expandDir := func(text string) string { return strings.ReplaceAll(text, "DIR", d.Dir) }
 	file := d.Path("coatcheck.toml")
@@ -114,6 +118,9 @@ func (d *Daemon) Launch() {
 	cmd.Env = Environment()
 	for _, variable := range d.Env {
 		cmd.Env = append(cmd.Env, expandDir(variable))
+	}
+	if d.User != 0 && d.Cluster != nil {
+		d.Cluster.shareSecret(int(d.User))
 	}
 	if d.User != 0 {
 		cmd.SysProcAttr = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: d.User, Gid: d.User}}
@@ -138,7 +145,7 @@ func (d *Daemon) Start() {
 func (d *Daemon) Kill() {
 	nodes := []*Daemon{d}
 	if d.ownsCluster {
-		nodes = append(nodes, d.Cluster.Servers...)
+		nodes = d.Nodes()
 	}
 	nodes = slices.DeleteFunc(nodes, func(node *Daemon) bool { return !node.Running() })
 	for _, node := range nodes {
@@ -149,9 +156,13 @@ func (d *Daemon) Kill() {
 	}
 }
 
-// Restart stops the daemon gracefully and starts it again.
+// Restart stops the daemon gracefully and starts it again, after a rolling restart of its servers if
+// it has its own.
 func (d *Daemon) Restart() {
 	d.t.Helper()
+	if d.ownsCluster {
+		d.Cluster.restartServers()
+	}
 	if code, _ := d.Stop(); code != 0 {
 		d.t.Fatalf("daemon exited with code %d: %s", code, d.Tail())
 	}

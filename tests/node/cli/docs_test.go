@@ -47,6 +47,10 @@ func TestDocs_Examples(t *testing.T) {
 		t.Fatalf("found only %d examples in docs/reference/commands.md, want at least 30", len(list))
 	}
 	for _, e := range list {
+		describesTopology := strings.HasPrefix(e.command, "coatcheck status") || strings.HasPrefix(e.command, "coatcheck members")
+		if describesTopology && sh.Differs("Statistics") {
+			continue
+		}
 		r := sh.bash("exec 2>&1; " + e.command)
 		if !outputPattern(e.output).MatchString(r.out) {
 			t.Errorf("$ %s\n%s\nwant (from docs/reference/commands.md):\n%s", e.command, r.out, e.output)

@@ -296,6 +296,9 @@ func TestLockRun_DaemonFailureLosesLock(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			sh := newShell(t)
+			if name == "restarted without persistence" && sh.Differs("Persistence") {
+				t.Skip("a cluster always persists locks")
+			}
 			s, _ := sh.holdLock("l", "--lease", c.lease)
 			c.inject(sh)
 			s.expect("signal 15")
@@ -316,9 +319,12 @@ func TestLockRun_LockSurvivesRestart(t *testing.T) {
 			sh := newShell(t, "data = 'DIR/data'")
 			s, _ := sh.holdLock("l", "--lease", "1h")
 			fencingToken := sh.locks()[0].Holders[0].FencingToken
-			sh.Signal(sig)
-			sh.Wait()
-			sh.Start()
+			if sig == syscall.SIGKILL {
+				sh.Kill()
+				sh.Start()
+			} else {
+				sh.Restart()
+			}
 			eventually(t, "lock run has reattached to its lock", func() (bool, string) {
 				held := sh.locks()
 				return len(held) == 1 && held[0].Holders[0].FencingToken == fencingToken && sh.connections() > 1, fmt.Sprint(held)

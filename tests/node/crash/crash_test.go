@@ -79,7 +79,10 @@ func TestKill_PreservesAcknowledgedWrites(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			d := newDaemon(t, "", setting)
-			w := newWorkload(t, name != "journal.values")
+			if name == "journal.values" && d.Differs("Persistence") {
+				t.Skip("a cluster always persists values")
+			}
+			w := newWorkload(t, &valueWriter{persistent: name != "journal.values", readsBack: d.Differs("Cache writes")})
 			for range rounds {
 				if rand.IntN(4) == 0 { // also kill it during recovery
 					d.Launch()
@@ -117,9 +120,9 @@ type workload struct {
 	acknowledged int64
 }
 
-// newWorkload creates the writers. persistValues must match journal.values.
-func newWorkload(t *testing.T, persistValues bool) *workload {
-	w := &workload{t: t, writers: []writer{&valueWriter{persistent: persistValues, keys: make([]expectedValue, 8)}}}
+// newWorkload adds the writers of sessions and locks to values.
+func newWorkload(t *testing.T, values *valueWriter) *workload {
+	w := &workload{t: t, writers: []writer{values}}
 	for i := range 4 {
 		w.writers = append(w.writers, &lockWriter{
 			name: fmt.Sprint("session-", i), key: "id", acquire: "session.open",
@@ -325,7 +328,8 @@ func (l *lockWriter) step(c *conn) {
 // valueWriter increments the first key, and sets and deletes the others.
 type valueWriter struct {
 	persistent bool // values survive a restart
-	keys       []expectedValue
+	readsBack  bool // a plain write is durable only once it has been read
+	keys       [8]expectedValue
 	n          int
 }
 
@@ -356,6 +360,10 @@ func (v *valueWriter) step(c *conn) {
 	default:
 		k.pending = fmt.Sprint(v.n, strings.Repeat(" value", v.n%300))
 		c.call("kv.set", "key", key, "value", []byte(k.pending))
+	}
+	needsRead := v.readsBack && k.pending != absent
+	if needsRead && !c.disconnected {
+		c.call("kv.get", "key", key)
 	}
 	if !c.disconnected {
 		k.resolve(c, key, k.pending)

@@ -38,11 +38,51 @@ func mountSmallDisk(t *testing.T) string {
 const unlimitedMemory = "memory.limit = 0\n"
 
 // fillDisk creates a file that uses all remaining space.
-func fillDisk(t *testing.T, disk, name string) {
+func fillDisk(t testing.TB, disk, name string) {
 	t.Helper()
 	err := os.WriteFile(filepath.Join(disk, name), make([]byte, 3<<20), 0o600)
 	if !errors.Is(err, syscall.ENOSPC) {
 		t.Fatalf("the disk is not full: %v", err)
+	}
+}
+
+// smallDiskDaemon is a daemon whose stores have a small disk each.
+type smallDiskDaemon struct {
+	*daemon
+	disks []string
+}
+
+func newDaemonOnSmallDisks(t *testing.T, settings string) *smallDiskDaemon {
+	t.Helper()
+	d := &smallDiskDaemon{daemon: newDaemon(t, "", settings)}
+	for _, store := range d.Stores() {
+		disk := mountSmallDisk(t)
+		t.Cleanup(store.Kill) // before the disk is unmounted
+		store.Env = append(store.Env, "COATCHECK_DATA="+filepath.Join(disk, "data"))
+		d.disks = append(d.disks, disk)
+	}
+	return d
+}
+
+// requireReadOnlyMode skips a test of what the daemon serves while it cannot write.
+func (d *smallDiskDaemon) requireReadOnlyMode() {
+	d.t.Helper()
+	if d.Differs("Full disks") {
+		d.t.Skip("a cluster has no read-only mode")
+	}
+}
+
+func (d *smallDiskDaemon) fillDisks(name string) {
+	d.t.Helper()
+	for _, disk := range d.disks {
+		fillDisk(d.t, disk, name)
+	}
+}
+
+func (d *smallDiskDaemon) removeFromDisks(name string) {
+	d.t.Helper()
+	for _, disk := range d.disks {
+		harness.Must(d.t, os.Remove(filepath.Join(disk, name)))
 	}
 }
 
@@ -59,8 +99,8 @@ func assertContains(t *testing.T, text string, substrings ...string) {
 // daemon recovers automatically and no acknowledged write is lost.
 func TestDiskFull_ServesReadsAndRecovers(t *testing.T) {
 	t.Parallel()
-	disk := mountSmallDisk(t)
-	d := newDaemon(t, filepath.Join(disk, "data"), unlimitedMemory+harness.SocketGroupSetting())
+	d := newDaemonOnSmallDisks(t, unlimitedMemory+harness.SocketGroupSetting())
+	d.requireReadOnlyMode()
 	d.Start()
 	pool := harness.StartPool(t, d.Dir, harness.PoolConfig{Ini: d.SessionIni()})
 	for _, id := range []string{"stays", "leaves", "moves", "copies"} {
@@ -84,7 +124,7 @@ func TestDiskFull_ServesReadsAndRecovers(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	fillDisk(t, disk, "filler0")
+	d.fillDisks("filler0")
 	writeErr := put(n)
 	if writeErr == nil {
 		t.Fatal("a write succeeded on a full disk")
@@ -117,14 +157,14 @@ func TestDiskFull_ServesReadsAndRecovers(t *testing.T) {
 			}
 		}
 	}
-	fillDisk(t, disk, "filler1") // a small write could otherwise still fit
-	for range 2 {                // the second iteration proves that the first leaked no lock
+	d.fillDisks("filler1") // a small write could otherwise still fit
+	for range 2 {          // the second iteration proves that the first leaked no lock
 		checkReadable()
 		pool.Get("stays", "count.php").MustWarn(t, "failed to write session ad01acb9187fd88c",
 			"no space left on device")
 	}
 	d.Kill()
-	fillDisk(t, disk, "filler2")
+	d.fillDisks("filler2")
 	d.Launch()
 	d.await(d.probe)
 	checkReadable()
@@ -135,7 +175,7 @@ func TestDiskFull_ServesReadsAndRecovers(t *testing.T) {
 	pool.Get("copies", "steps.php", "do=copy").MustWarn(t, "failed to write")
 
 	for _, name := range []string{"filler0", "filler1", "filler2"} {
-		harness.Must(t, os.Remove(filepath.Join(disk, name)))
+		d.removeFromDisks(name)
 	}
 	d.AwaitLog("journal is writable again")
 	for n := range 2 {
@@ -161,6 +201,29 @@ func TestDiskFull_ServesReadsAndRecovers(t *testing.T) {
 	}
 }
 
+func TestDiskFull_RejectsSessionWritesAndLosesNothing(t *testing.T) {
+	check.Slow(t)
+	t.Parallel()
+	d := newDaemonOnSmallDisks(t, unlimitedMemory)
+	d.Start()
+	d.MustCall("session.import", "id", "user", "data", "cart", "ttl_ms", 3_600_000)
+	storeSession := func() error {
+		_, err := d.Call("session.commit", "id", rand.Text(), "data", make([]byte, 16<<10), "ttl_ms", 3_600_000)
+		return err
+	}
+	d.fillDisks("filler")
+	harness.Eventually(t, harness.Timeout, "a write fails", func() (bool, string) { return storeSession() != nil, "stored" })
+	d.removeFromDisks("filler")
+	d.await(storeSession)
+	d.await(func() error {
+		exists, err := d.Call("session.exists", "id", "user")
+		if exists == false {
+			t.Error("the session is gone")
+		}
+		return err
+	})
+}
+
 func TestSmallDisk_BotsAndCacheDoNotFillIt(t *testing.T) {
 	t.Parallel()
 	for name, tc := range map[string]struct{ method, idParam, dataParam string }{
@@ -169,7 +232,7 @@ func TestSmallDisk_BotsAndCacheDoNotFillIt(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			d := newDaemon(t, filepath.Join(mountSmallDisk(t), "data"), "memory.eviction = 'allkeys-lru'\n")
+			d := newDaemonOnSmallDisks(t, "memory.eviction = 'allkeys-lru'\n")
 			d.Start()
 			d.MustCall("session.import", "id", "user", "data", "cart", "ttl_ms", 3_600_000)
 			data := make([]byte, 16<<10)
@@ -189,14 +252,14 @@ func TestSmallDisk_BotsAndCacheDoNotFillIt(t *testing.T) {
 
 func TestDiskFull_GracefulRestartKeepsLogouts(t *testing.T) {
 	t.Parallel()
-	disk := mountSmallDisk(t)
-	d := newDaemon(t, filepath.Join(disk, "data"), "")
+	d := newDaemonOnSmallDisks(t, "")
+	d.requireReadOnlyMode()
 	d.Start()
 	const sessions = 200 // their tombstones do not fit in the segment's last page
 	for n := range sessions {
 		d.MustCall("session.import", "id", fmt.Sprint(n), "data", "user", "ttl_ms", 3_600_000)
 	}
-	fillDisk(t, disk, "filler")
+	d.fillDisks("filler")
 	var err error
 	for n := range sessions {
 		_, err = d.Call("session.destroy", "id", fmt.Sprint(n))
@@ -214,36 +277,36 @@ func TestDiskFull_GracefulRestartKeepsLogouts(t *testing.T) {
 
 func TestDiskFull_StartsAlthoughReplayEvicts(t *testing.T) {
 	t.Parallel()
-	disk := mountSmallDisk(t)
-	d := newDaemon(t, filepath.Join(disk, "data"), "")
+	d := newDaemonOnSmallDisks(t, "")
+	d.requireReadOnlyMode()
 	d.Start()
 	d.MustCall("session.import", "id", "user", "data", "cart", "ttl_ms", 3_600_000)
 	for n := range 20 {
 		d.MustCall("session.commit", "id", fmt.Sprint(n), "data", make([]byte, 16<<10), "ttl_ms", 3_600_000)
 	}
 	d.Stop()
-	harness.Must(t, os.Remove(filepath.Join(d.data, "RESERVE")))
-	fillDisk(t, disk, "filler")
+	d.removeFromDisks("data/RESERVE")
+	d.fillDisks("filler")
 	d.Settings += "memory.limit = '128KiB'\n"
 	d.Launch()
 	d.await(d.probe)
 	if d.MustCall("session.exists", "id", "user") != true {
 		t.Error("the imported session is gone")
 	}
-	harness.Must(t, os.Remove(filepath.Join(disk, "filler")))
+	d.removeFromDisks("filler")
 	d.AwaitMetric("coatcheck_journal_writable", 1)
 }
 
 // A flood fills the disk, and another process takes what is left. Once the flood has expired, the
 // daemon frees the space by itself, even if it has to start on the full disk.
 func TestDiskFull_RecoversAfterExpiry(t *testing.T) {
+	harness.SkipAgentRun(t, "tests/cluster has this scenario, with disks that fit a replicated log")
 	check.Slow(t)
 	t.Parallel()
 	for _, restart := range []bool{false, true} {
 		t.Run(fmt.Sprint("restart=", restart), func(t *testing.T) {
 			t.Parallel()
-			disk := mountSmallDisk(t)
-			d := newDaemon(t, filepath.Join(disk, "data"), unlimitedMemory)
+			d := newDaemonOnSmallDisks(t, unlimitedMemory)
 			d.Start()
 			d.MustCall("session.import", "id", "stays", "data", []byte("kept"), "ttl_ms", 3_600_000)
 			data := make([]byte, 32<<10)
@@ -255,7 +318,7 @@ func TestDiskFull_RecoversAfterExpiry(t *testing.T) {
 			if restart {
 				d.Kill()
 			}
-			fillDisk(t, disk, "filler")
+			d.fillDisks("filler")
 			if restart {
 				d.Launch()
 			}
@@ -279,6 +342,7 @@ func TestDiskFull_RecoversAfterExpiry(t *testing.T) {
 
 // The error must name the directory, the problem and the remedy.
 func TestDataDir_RejectsUnusableDirectory(t *testing.T) {
+	harness.SkipAgentRun(t, "no client takes part")
 	t.Parallel()
 	rootOwnedDir := func(t *testing.T) string {
 		check.RequireRoot(t, "switch users")
@@ -337,6 +401,7 @@ func TestDataDir_RejectsUnusableDirectory(t *testing.T) {
 
 // A root-owned directory is usable if it is writable through its group, or sticky.
 func TestDataDir_AcceptsRootOwnedDirectory(t *testing.T) {
+	harness.SkipAgentRun(t, "no client takes part")
 	t.Parallel()
 	check.RequireRoot(t, "switch users")
 	for _, mode := range []os.FileMode{0o770, 0o777 | os.ModeSticky} {
@@ -356,6 +421,7 @@ const exitUnreadableData = 66
 // The suggested command must make the daemon start again, and preserve file ownership when root
 // runs it.
 func TestCorruptJournal_SuggestsRepairCommand(t *testing.T) {
+	harness.SkipAgentRun(t, "a server recovers from the other replicas instead, which tests/cluster covers")
 	t.Parallel()
 	d := newDaemon(t, "", "")
 	if os.Geteuid() == 0 {

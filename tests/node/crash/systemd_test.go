@@ -73,7 +73,7 @@ func TestSocketActivation_RestartRefusesNoConnections(t *testing.T) {
 	if _, err := os.Stat(d.Socket()); err != nil {
 		t.Errorf("socket file was removed: %v", err)
 	}
-	d.Env = []string{"COATCHECK_SOCKET=DIR/other"}
+	d.Env = append(d.Env, "COATCHECK_SOCKET=DIR/other")
 	assertContains(t, d.MustFailToStart(), d.Socket(), "but no setting has this address", "ListenStream=")
 }
 
@@ -87,7 +87,7 @@ func TestSystemd_NotifiesReadinessAndWatchdog(t *testing.T) {
 	})
 	harness.Must(t, err)
 	defer notifications.Close()
-	d.Env = []string{"NOTIFY_SOCKET=DIR/notify", "WATCHDOG_USEC=10000000"}
+	d.Env = append(d.Env, "NOTIFY_SOCKET=DIR/notify", "WATCHDOG_USEC=10000000")
 	d.Launch()
 	await := func(want string) {
 		t.Helper()
@@ -111,6 +111,7 @@ func TestSystemd_NotifiesReadinessAndWatchdog(t *testing.T) {
 }
 
 func TestSystemd_UnitsAreValidAndHardened(t *testing.T) {
+	harness.SkipAgentRun(t, "it starts no daemon")
 	t.Parallel()
 	check.RequireProgram(t, "systemd-analyze")
 	dir := t.TempDir()

@@ -2,7 +2,6 @@ package crash
 
 import (
 	"fmt"
-	"path/filepath"
 	"strings"
 	"testing"
 
@@ -35,12 +34,12 @@ func TestKill_PreservesAcknowledgedPartOfPipeline(t *testing.T) {
 
 func TestDiskFull_FailsEachWriteOfPipeline(t *testing.T) {
 	t.Parallel()
-	disk := mountSmallDisk(t)
-	d := newDaemon(t, filepath.Join(disk, "data"), unlimitedMemory+redisEndpoint+"memory.compression = 'none'\n")
+	d := newDaemonOnSmallDisks(t, unlimitedMemory+redisEndpoint+"memory.compression = 'none'\n")
+	d.requireReadOnlyMode()
 	d.Start()
 	c := d.Redis()
 	c.Do("SET", "stored", "v")
-	fillDisk(t, disk, "filler")
+	d.fillDisks("filler")
 	const writes = 3
 	c.Send(strings.Repeat(harness.Command("SET", "k", strings.Repeat("v", 16<<10))+harness.Command("GET", "stored"), writes))
 	for range writes {
@@ -70,9 +69,9 @@ func TestCompression_CanChangeAtRestart(t *testing.T) {
 				t.Errorf("with %q, the value written with %q differs", setting, settings[earlier])
 			}
 		}
-		before := d.Metric("coatcheck_journal_written_bytes_total")
+		before := d.Reporters()[0].Metric("coatcheck_journal_written_bytes_total")
 		d.MustCall("kv.set", "key", fmt.Sprint(i), "value", value)
-		sizes = append(sizes, d.Metric("coatcheck_journal_written_bytes_total")-before)
+		sizes = append(sizes, d.Reporters()[0].Metric("coatcheck_journal_written_bytes_total")-before)
 		d.Kill()
 	}
 	if none, s2, zstd := sizes[0], sizes[1], sizes[2]; none < float64(len(value)) || s2 >= none*7/8 || zstd >= s2 {

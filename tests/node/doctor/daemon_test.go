@@ -35,7 +35,9 @@ func TestDoctor_WarnsBeforeLabeledSessionsAreEvicted(t *testing.T) {
 	storeSessions("bot", 100, "")
 	r := checkDaemon(t, d)
 	r.expect("daemon", "memory", "ok", " 0% of tenants.default.memory_limit")
-	r.expect("daemon", "disk", "warning", "no data directory")
+	if !d.Differs("Persistence") {
+		r.expect("daemon", "disk", "warning", "no data directory")
+	}
 
 	storeSessions("user", 38, "alice")
 	r = checkDaemon(t, d)
@@ -55,12 +57,13 @@ func TestDoctor_WarnsWhileReturningVisitorsAreEvicted(t *testing.T) {
 		c.MustCall("session.commit", "id", id, "token", "t", "fencing_token", harness.Field(t, opened, "fencing_token"),
 			"data", make([]byte, 8<<10), "ttl_ms", 3_600_000, "release", true)
 	}
+	store := d.Reporters()[0]
 	const warning = "of returning visitors"
 	for i := range 200 {
 		visit(fmt.Sprint("bot", i))
 	}
 	checkDaemon(t, d).expect("daemon", "memory", "ok", "")
-	if strings.Contains(d.AdminGet("/"), warning) || strings.Contains(d.Log(), warning) {
+	if strings.Contains(d.AdminGet("/"), warning) || strings.Contains(store.Log(), warning) {
 		t.Error("evicting the sessions of first visits caused a warning")
 	}
 
@@ -71,12 +74,12 @@ func TestDoctor_WarnsWhileReturningVisitorsAreEvicted(t *testing.T) {
 	if page := d.AdminGet("/"); !strings.Contains(page, warning) {
 		t.Errorf("the status page has no warning:\n%s", page)
 	}
-	d.AwaitLog(warning)
+	store.AwaitLog(warning)
 	for i := range 400 {
 		visit(fmt.Sprint("later", i/2))
 	}
 	checkDaemon(t, d).expect("daemon", "memory", "warning", warning)
-	if count := strings.Count(d.Log(), warning); count != 1 {
+	if count := strings.Count(store.Log(), warning); count != 1 {
 		t.Errorf("the warning was logged %d times within a minute", count)
 	}
 }
@@ -89,10 +92,11 @@ func TestDoctor_FindsSmallDisk(t *testing.T) {
 	if int64(volume.Bavail)*volume.Bsize >= 1<<40 {
 		t.Skip("the disk has more free space than journal.snapshot_after can require")
 	}
-	checkDaemon(t, d).expect("daemon", "disk", "warning", "Free at least")
+	checkDaemon(t, d.Reporters()[0]).expect("daemon", "disk", "warning", "Free at least")
 }
 
 func TestDoctor_FollowsClusterOutage(t *testing.T) {
+	harness.SkipAgentRun(t, harness.OwnCluster)
 	check.Slow(t)
 	t.Parallel()
 	cluster := harness.StartCluster(t, "")

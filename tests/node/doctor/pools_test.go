@@ -52,7 +52,7 @@ func TestDoctor_PassesHealthyInstallation(t *testing.T) {
 	r := runCommand(t, run("--json"))
 	r.expectStatus("warning")
 	r.expect("daemon", "traffic", "warning", "no session was opened") // not even by the first run
-	if n := d.Metric("coatcheck_sessions"); n != 0 {
+	if n := d.Reporters()[0].Metric("coatcheck_sessions"); n != 0 {
 		t.Errorf("the probe created %v sessions", n)
 	}
 
@@ -79,9 +79,7 @@ func TestDoctor_PassesHealthyInstallation(t *testing.T) {
 func TestDoctor_FindsBrokenPools(t *testing.T) {
 	t.Parallel()
 	check.RequireRoot(t, "run pools as several users")
-	private := harness.NewDir(t)
-	harness.Must(t, os.Chmod(private, 0o700))
-	d := harness.StartDaemon(t, harness.SocketGroupSetting()+`
+	d := harness.NewDaemon(t, harness.SocketGroupSetting()+`
 		resp = "unix:DIR/resp"
 		[session]
 		user_aliases = ["daemon=www-data"]
@@ -90,10 +88,15 @@ func TestDoctor_FindsBrokenPools(t *testing.T) {
 		mode = "0666"
 		allowed_uids = ["root"]
 		[tenants.private]
-		socket = "`+private+`/s"
+		socket = "DIR/private/s"
 		mode = "0666"
 		[tenants.rootgroup]
 		socket = "DIR/rootgroup"`)
+	for _, node := range d.Nodes() {
+		harness.Must(t, os.Mkdir(node.Path("private"), 0o700))
+	}
+	d.Start()
+	private := d.Path("private")
 	savePath := func(path string) string { return `php_admin_value[session.save_path]="` + path + `"` }
 	socket := func(path string) string { return "php_admin_value[coatcheck.socket]=" + path }
 	site, jail := harness.NewDir(t), harness.NewDir(t)
@@ -140,7 +143,7 @@ func TestDoctor_FindsBrokenPools(t *testing.T) {
 	r.expect("pool bait", "socket", "failed", "name a socket of the daemon")
 	r.expect("pool basedir", "probe", "skipped", "--probe-dir")
 	r.expect("pool jail", "probe", "skipped", "chroot")
-	if n := d.Metric("coatcheck_sessions"); n != 0 {
+	if n := d.Reporters()[0].Metric("coatcheck_sessions"); n != 0 {
 		t.Errorf("the probe left %v sessions behind", n)
 	}
 	if strings.Contains(fpm.Log(), password) {

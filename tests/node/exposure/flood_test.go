@@ -136,6 +136,7 @@ func gossipMessage(body []byte) []byte {
 }
 
 func TestClusterPorts_WithstandFloodWithoutSecret(t *testing.T) {
+	harness.SkipAgentRun(t, harness.OwnCluster)
 	check.Slow(t)
 	const encryptedType, stateSize = 10, 4 << 20
 	unfinishedState := append(binary.BigEndian.AppendUint32([]byte{encryptedType}, stateSize), make([]byte, stateSize-1)...)
@@ -186,7 +187,7 @@ func startListening(t *testing.T, setting, credentialSetting string) (d *harness
 	harness.Must(t, l.Close())
 	d = harness.NewDaemon(t, "")
 	harness.Must(t, os.WriteFile(d.Path("credential"), []byte(credential), 0o600))
-	d.Env = []string{"COATCHECK_" + setting + "=" + address, "COATCHECK_" + credentialSetting + "=DIR/credential"}
+	d.Env = append(d.Env, "COATCHECK_"+setting+"="+address, "COATCHECK_"+credentialSetting+"=DIR/credential")
 	d.Launch()
 	d.AwaitLog("msg=ready")
 	return d, address

@@ -112,9 +112,9 @@ func measureMedianCycle(t *testing.T, d *harness.Daemon, c *harness.Client) time
 	const minSamples = 25
 	var latencies, wallTimes []time.Duration
 	for start := time.Now(); len(latencies) < minSamples || time.Since(start) < 300*time.Millisecond; {
-		cpuBefore := readCPUTime(t, d.PID())
+		measureCPUTime := trackCPUTime(t, d)
 		elapsed := timeSessionCycle(c, len(latencies))
-		latencies = append(latencies, min(elapsed, readCPUTime(t, d.PID())-cpuBefore))
+		latencies = append(latencies, min(elapsed, measureCPUTime()))
 		wallTimes = append(wallTimes, elapsed)
 	}
 	// The cap would hide a stall that uses no CPU. Load on the machine delays some cycles but not
@@ -130,32 +130,46 @@ func measureMedianCycle(t *testing.T, d *harness.Daemon, c *harness.Client) time
 	return latencies[len(latencies)/2]
 }
 
-func readCPUTime(t *testing.T, pid int) time.Duration {
-	t.Helper()
-	clock := int32(^pid<<3 | 2) // equivalent to clock_getcpuclockid(3)
-	var now unix.Timespec
-	harness.Must(t, unix.ClockGettime(clock, &now))
-	return time.Duration(now.Nano())
+// trackCPUTime returns a function that reports the CPU time that the busiest node has used since.
+func trackCPUTime(t *testing.T, d *harness.Daemon) (measureCPUTime func() time.Duration) {
+	return trackIncrease(d, func(node *harness.Daemon) time.Duration {
+		clock := int32(^node.PID()<<3 | 2) // equivalent to clock_getcpuclockid(3)
+		var now unix.Timespec
+		harness.Must(t, unix.ClockGettime(clock, &now))
+		return time.Duration(now.Nano())
+	})
 }
 
-// pipelineRequests sends n requests over one connection and waits for all responses.
+// pipelineRequests sends n requests in no particular order, and waits for all responses. It uses
+// several connections, because in a cluster each session write waits for its predecessor's fsync.
 func pipelineRequests(t *testing.T, d *harness.Daemon, n int, request func(i int) []byte) {
 	t.Helper()
-	connect(t, d, "s", 1, func(nc net.Conn) error {
-		if err := handshake(nc); err != nil {
-			return err
-		}
-		done := make(chan error, 1)
-		go func() { done <- readResponses(nc, n) }()
-		w := bufio.NewWriterSize(nc, 64<<10)
-		for i := range n {
-			w.Write(request(i))
-		}
-		if err := w.Flush(); err != nil {
-			return err
-		}
-		return <-done
-	})
+	const connections, depth = 64, 50
+	errs := make([]error, connections)
+	var wg sync.WaitGroup
+	for c, nc := range connect(t, d, "s", connections, handshake) {
+		wg.Go(func() {
+			defer nc.Close()
+			for first := c * depth; first < n && errs[c] == nil; first += connections * depth {
+				errs[c] = sendPipeline(nc, first, min(depth, n-first), request)
+			}
+		})
+	}
+	wg.Wait()
+	harness.Must(t, errors.Join(errs...))
+}
+
+// sendPipeline sends count requests at once, and returns the error of the last.
+func sendPipeline(nc net.Conn, first, count int, request func(i int) []byte) error {
+	var requests net.Buffers
+	for i := range count {
+		requests = append(requests, request(first+i))
+	}
+	nc.SetDeadline(time.Now().Add(harness.Timeout))
+	if _, err := requests.WriteTo(nc); err != nil {
+		return err
+	}
+	return readResponses(nc, count)
 }
 
 // encodeCommands encodes space-separated commands as RESP.
@@ -165,6 +179,23 @@ func encodeCommands(commands ...string) []byte {
 		b.WriteString(harness.Command(strings.Fields(c)...))
 	}
 	return []byte(b.String())
+}
+
+// findKeyInGroupOf returns another key that can be in a transaction with key.
+func findKeyInGroupOf(t *testing.T, d *harness.Daemon, key string) string {
+	t.Helper()
+	if !d.Differs("Transactions") {
+		return "other"
+	}
+	c := d.Redis()
+	for i := range 1_000 {
+		other := fmt.Sprint("other", i)
+		if !strings.HasPrefix(c.Transact("EXISTS", key, other), "-CROSSSLOT") {
+			return other
+		}
+	}
+	t.Fatalf("found no key in the group of %s", key)
+	return ""
 }
 
 // Another client's load may slow a session cycle by maxSlowdown, or to minLatencyLimit. While all
@@ -184,7 +215,9 @@ func TestFairness_ExpensiveRequestsDoNotStallOtherClients(t *testing.T) {
 	check.Slow(t)
 	const entries = 50_000
 	d := harness.NewDaemon(t, "resp = 'unix:DIR/resp'\n[tenants.other]\nsocket = 'DIR/other'\n")
-	d.Env = append(d.Env, "GOMAXPROCS=2")
+	for _, node := range d.Nodes() {
+		node.Env = append(node.Env, "GOMAXPROCS=2")
+	}
 	d.Start()
 	d.AwaitLog("msg=ready")
 	pipelineRequests(t, d, entries, func(i int) []byte {
@@ -205,6 +238,7 @@ func TestFairness_ExpensiveRequestsDoNotStallOtherClients(t *testing.T) {
 	}
 	c.Do("SET", "large", string(randomBytes(15<<20)))
 	c.Do("SET", "zeros", string(make([]byte, 15<<20)))
+	renamed := findKeyInGroupOf(t, d, "large")
 	manyKeys := strings.Repeat(" k", 10_000)
 
 	visitor := d.Dial("other")
@@ -225,7 +259,7 @@ func TestFairness_ExpensiveRequestsDoNotStallOtherClients(t *testing.T) {
 		"EXISTS":    encodeCommands("EXISTS" + manyKeys),
 		"EXEC":      encodeCommands("MULTI", "EXISTS"+manyKeys, "EXEC"),
 		"APPEND":    encodeCommands("APPEND large x", "APPEND zeros x"),
-		"RENAME":    encodeCommands("RENAME large other", "RENAME other large"),
+		"RENAME":    encodeCommands("RENAME large "+renamed, "RENAME "+renamed+" large"),
 		"FLUSHDB":   encodeCommands("SELECT 5", "FLUSHDB", "SELECT 0"),
 	} {
 		socket, preamble := "resp", []byte(nil)
@@ -247,7 +281,9 @@ func TestFairness_ExpensiveRequestsDoNotStallOtherClients(t *testing.T) {
 func TestFairness_OthersAreServedDuringKeys(t *testing.T) {
 	check.Slow(t)
 	d := harness.NewDaemon(t, "resp = 'unix:DIR/resp'\n")
-	d.Env = append(d.Env, "GOMAXPROCS=1")
+	for _, node := range d.Nodes() {
+		node.Env = append(node.Env, "GOMAXPROCS=1")
+	}
 	d.Start()
 	d.AwaitLog("msg=ready")
 	pipelineRequests(t, d, 50_000, func(i int) []byte { return request("kv.set", "key", fmt.Sprintf("%01000d", i), "value", "v") })
@@ -256,11 +292,11 @@ func TestFairness_OthersAreServedDuringKeys(t *testing.T) {
 	scanner, err := net.Dial("unix", d.Path("resp"))
 	harness.Must(t, err)
 	defer scanner.Close()
-	idle := readCPUTime(t, d.PID())
+	measureCPUTime := trackCPUTime(t, d)
 	_, err = scanner.Write(encodeCommands("KEYS *" + strings.Repeat("0?", 250) + "z"))
 	harness.Must(t, err)
 	harness.Eventually(t, harness.Timeout, "KEYS is running", func() (bool, string) {
-		used := readCPUTime(t, d.PID()) - idle
+		used := measureCPUTime()
 		return used > 100*time.Millisecond, fmt.Sprint("CPU time: ", used)
 	})
 
@@ -282,20 +318,24 @@ func TestAppend_InTransactionDoesNotCopyValues(t *testing.T) {
 	d := harness.StartDaemon(t, "resp = 'unix:DIR/resp'\ndata = 'DIR/data'\n")
 	c := d.Redis()
 	c.Do("SET", "large", string(randomBytes(15<<20)))
-	c.Do("SET", "zeros", string(make([]byte, 15<<20)))
-	written, resident := d.Metric("coatcheck_journal_written_bytes_total"), d.RSS()
+	zeros := findKeyInGroupOf(t, d, "large")
+	c.Do("SET", zeros, string(make([]byte, 15<<20)))
+	store := d.Reporters()[0]
+	store.AwaitMetric("coatcheck_values", 2)
+	written := store.Metric("coatcheck_journal_written_bytes_total")
+	measureGrowth := trackGrowth(d)
 	c.Do("MULTI")
 	for range 150 {
 		c.Do("APPEND", "large", "x")
-		c.Do("APPEND", "zeros", "x")
+		c.Do("APPEND", zeros, "x")
 	}
 	if reply := c.DoString("EXEC"); !strings.HasSuffix(reply, fmt.Sprint(15<<20+150, "]")) {
 		t.Fatalf("unexpected end of EXEC reply: %.99s", reply[max(0, len(reply)-99):])
 	}
-	if growth := d.Metric("coatcheck_journal_written_bytes_total") - written; growth > 100_000 {
+	if growth := store.Metric("coatcheck_journal_written_bytes_total") - written; growth > 100_000 {
 		t.Errorf("journal grew by %v bytes", growth)
 	}
-	if growth := d.RSS() - resident; growth > 64<<20 {
+	if growth := measureGrowth(); growth > 64<<20 {
 		t.Errorf("RSS grew by %d MiB", growth>>20)
 	}
 }

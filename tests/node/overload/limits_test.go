@@ -60,7 +60,7 @@ func TestIdleConnections_UseBoundedMemory(t *testing.T) {
 	const n = 9_900 // the daemon's limit is 10,000
 	d := harness.StartDaemon(t, "")
 	d.Dial("s").MustCall("kv.set", "key", "k", "value", make([]byte, 32<<10))
-	before := d.RSS()
+	measureGrowth := trackGrowth(d)
 	connect(t, d, "s", n, func(nc net.Conn) error {
 		if err := handshake(nc); err != nil {
 			return err
@@ -76,7 +76,7 @@ func TestIdleConnections_UseBoundedMemory(t *testing.T) {
 		}
 		return readResponses(nc, 1)
 	})
-	perConn := (d.RSS() - before) / n
+	perConn := measureGrowth() / n
 	t.Logf("%d bytes for each of %d idle connections", perConn, n)
 	if perConn > maxBytesPerIdleConn {
 		t.Errorf("an idle connection uses %d bytes, want at most %d", perConn, maxBytesPerIdleConn)
@@ -145,7 +145,7 @@ func TestInputBuffer_IsLimitedPerTenant(t *testing.T) {
 	for socket, header := range map[string]string{"s": string(hello()) + string(partialFrame(16<<20)), "resp": "*2\r\n$4\r\nECHO\r\n$16000000\r\n"} {
 		t.Run(socket, func(t *testing.T) {
 			d := harness.StartDaemon(t, "limits.input_buffer = '32MiB'\nresp = 'unix:DIR/resp'\n[tenants.b]\nsocket = 'DIR/b'\n")
-			before := d.RSS()
+			measureGrowth := trackGrowth(d)
 			conns := connect(t, d, socket, 500, func(nc net.Conn) error {
 				io.WriteString(nc, header)
 				go nc.Write(chunk) // blocks while the daemon waits for quota, and fails once it gives up
@@ -155,7 +155,7 @@ func TestInputBuffer_IsLimitedPerTenant(t *testing.T) {
 				rejected := d.Metric(`coatcheck_tenant_rejections_total{reason="input_buffer",tenant="default"}`)
 				return rejected >= 450, fmt.Sprint(rejected)
 			})
-			if growth := d.RSS() - before; growth > limit+gcHeadroom {
+			if growth := measureGrowth(); growth > limit+gcHeadroom {
 				t.Errorf("RSS grew by %d bytes for %d bytes of input", growth, 500*len(chunk))
 			}
 			d.Dial("b").MustCall("kv.set", "key", "k", "value", make([]byte, 15<<20))
@@ -187,7 +187,7 @@ func TestOutputBuffer_IsLimitedPerTenant(t *testing.T) {
 				c.MustCall("kv.set", "key", "k", "value", randomBytes(size))
 				c.Close()
 			}
-			before := d.RSS()
+			measureGrowth := trackGrowth(d)
 			const n = 200
 			conns := connect(t, d, socket, n, func(nc net.Conn) error {
 				_, err := io.WriteString(nc, payload)
@@ -197,7 +197,7 @@ func TestOutputBuffer_IsLimitedPerTenant(t *testing.T) {
 				rejected := d.Metric(`coatcheck_tenant_rejections_total{reason="output_buffer",tenant="default"}`)
 				return rejected >= n-limit/size, fmt.Sprint(rejected)
 			})
-			if growth := d.RSS() - before; growth > limit+gcHeadroom {
+			if growth := measureGrowth(); growth > limit+gcHeadroom {
 				t.Errorf("RSS grew by %d bytes for %d bytes of responses", growth, n*size)
 			}
 			if v := d.Dial("b").MustCall("kv.get", "key", "k"); len(v.([]byte)) != size {
@@ -219,6 +219,18 @@ func TestOutputBuffer_IsLimitedPerTenant(t *testing.T) {
 	}
 }
 
+// The servers of a cluster have no Redis endpoint, so their buffers are not sized for such a reply.
+func TestOutputBuffer_FitsLargeRedisReplyByDefault(t *testing.T) {
+	const size, copies = 1 << 20, 20
+	c := harness.StartDaemon(t, "memory.limit = '256MiB'\nresp = 'unix:DIR/resp'\n").Redis()
+	if reply := c.DoString("SET", "k", strings.Repeat("v", size)); reply != "+OK" {
+		t.Fatalf("SET = %s", reply)
+	}
+	if reply := c.DoString(strings.Fields("MGET" + strings.Repeat(" k", copies))...); len(reply) < copies*size {
+		t.Errorf("MGET = %.200s, want %d values", reply, copies)
+	}
+}
+
 // Each client has 128 waits pending on one key, and does not read when a large value wakes them.
 func TestWait_UnreadResponsesUseBoundedMemory(t *testing.T) {
 	const clients, waits, size = 4, 128, 15 << 20
@@ -237,12 +249,12 @@ func TestWait_UnreadResponsesUseBoundedMemory(t *testing.T) {
 		return err
 	})
 	d.AwaitMetric(`coatcheck_tenant_waiters{tenant="default"}`, clients*waits)
-	before := d.RSS()
+	measureGrowth := trackGrowth(d)
 	writer.MustCall("kv.set", "key", "k", "value", make([]byte, size))
 	d.AwaitMetric(`coatcheck_tenant_waiters{tenant="default"}`, clients*(waits-1))
 	// Allow for the value, the request that set it, and one response per client in a growing
 	// buffer.
-	if growth := d.RSS() - before; growth > (4+3*clients)*size {
+	if growth := measureGrowth(); growth > (4+3*clients)*size {
 		t.Errorf("%d unread responses use %d MiB", clients*waits, growth>>20)
 	}
 	writer.MustCall("server.ping")

@@ -27,14 +27,36 @@ var maxRSS = memoryBudget(64<<20) + 2*(64+128)<<20
 // protects the machine from runaway allocation.
 func startLowMemoryDaemon(t *testing.T, extraSettings string) *harness.Daemon {
 	d := harness.StartDaemon(t, lowMemorySettings+extraSettings)
-	d.LimitMemory(uint64(maxRSS + maxRSS/2))
-	t.Cleanup(func() {
-		t.Logf("peak RSS: %d MiB", d.PeakRSS()>>20)
-		if peak := d.PeakRSS(); peak > maxRSS {
-			t.Errorf("peak RSS = %d MiB, want at most %d", peak>>20, maxRSS>>20)
-		}
-	})
+	for i, node := range d.Nodes() {
+		node.LimitMemory(uint64(maxRSS + maxRSS/2))
+		t.Cleanup(func() {
+			peak := node.PeakRSS()
+			t.Logf("peak RSS of daemon %d is %d MiB", i, peak>>20)
+			if peak > maxRSS {
+				t.Errorf("daemon %d exceeds the budget of %d MiB", i, maxRSS>>20)
+			}
+		})
+	}
 	return d
+}
+
+// trackIncrease returns a function that reports the largest increase of a quantity on any node.
+func trackIncrease[N ~int64](d *harness.Daemon, read func(*harness.Daemon) N) func() N {
+	before := make(map[*harness.Daemon]N)
+	for _, node := range d.Nodes() {
+		before[node] = read(node)
+	}
+	return func() (increase N) {
+		for node, value := range before {
+			increase = max(increase, read(node)-value)
+		}
+		return increase
+	}
+}
+
+// trackGrowth tracks the increase of the RSS in bytes.
+func trackGrowth(d *harness.Daemon) (measureGrowth func() int64) {
+	return trackIncrease(d, (*harness.Daemon).RSS)
 }
 
 // readResponse reads one response and returns its length and error.
@@ -203,9 +225,8 @@ func TestMemory_BoundedForStalledAdminClients(t *testing.T) {
 		return err
 	})
 	d.AdminGet("/healthz")
-	if n := d.Metric("coatcheck_sessions"); n != sessions {
-		t.Errorf("session count = %v, want %d", n, sessions)
-	}
+	d.AdminGet("/metrics")
+	d.Reporters()[0].AwaitMetric("coatcheck_sessions", sessions)
 	harness.Eventually(t, harness.Timeout, "the list can be read again", func() (bool, string) {
 		nc, err := net.Dial("unix", d.Path("admin"))
 		harness.Must(t, err)

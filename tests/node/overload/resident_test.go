@@ -8,7 +8,6 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
-	"time"
 
 	"github.com/coatcheck/coatcheck/tests/internal/harness"
 	"github.com/coatcheck/coatcheck/tools/dev/check"
@@ -20,14 +19,7 @@ func writePipelined(t *testing.T, d *harness.Daemon, count int, newRequest func(
 	const depth = 50
 	nc := connect(t, d, "s", 1, handshake)[0]
 	for sent := 0; sent < count; sent += depth {
-		var requests net.Buffers
-		for i := range depth {
-			requests = append(requests, newRequest(sent+i))
-		}
-		harness.Must(t, nc.SetDeadline(time.Now().Add(harness.Timeout)))
-		_, err := requests.WriteTo(nc)
-		harness.Must(t, err)
-		harness.Must(t, readResponses(nc, depth))
+		harness.Must(t, sendPipeline(nc, sent, depth, newRequest))
 	}
 }
 
@@ -35,9 +27,9 @@ func writePipelined(t *testing.T, d *harness.Daemon, count int, newRequest func(
 func TestMemory_IsReleasedAfterExpiry(t *testing.T) {
 	check.Slow(t)
 	d := harness.StartDaemon(t, "")
-	before := d.RSS()
+	measureGrowth := trackGrowth(d)
 	data := make([]byte, 4<<10)
-	writePipelined(t, d, 25_000, func(i int) []byte {
+	pipelineRequests(t, d, 25_000, func(i int) []byte {
 		ttl := 3_000
 		if i%200 == 0 {
 			ttl = 3_600_000
@@ -45,10 +37,10 @@ func TestMemory_IsReleasedAfterExpiry(t *testing.T) {
 		return request("session.commit", "id", rand.Text(), "data", data, "ttl_ms", ttl)
 	})
 	harness.Eventually(t, harness.Timeout, "the daemon releases the memory", func() (bool, string) {
-		growth := d.RSS() - before
+		growth := measureGrowth()
 		return growth < 20<<20, fmt.Sprintf("RSS is %d bytes above its start", growth)
 	})
-	t.Logf("RSS: %d MiB at the start, %d MiB at the peak, %d MiB now", before>>20, d.PeakRSS()>>20, d.RSS()>>20)
+	t.Logf("RSS is %d MiB above its start", measureGrowth()>>20)
 }
 
 // memoryBudget is the sizing rule of docs/guides/capacity.md.
@@ -93,6 +85,7 @@ func rewriteSessions(t *testing.T, d *harness.Daemon, size int) {
 
 // The largest sessions are a big part of the limit, and each is copied several times on its way.
 func TestMemory_FollowsTheSizingRuleWithHugeSessions(t *testing.T) {
+	harness.SkipAgentRun(t, harness.OwnCluster)
 	check.Slow(t)
 	const limit, clients, writes, size = 32 << 20, 10, 3, 12 << 20
 	const settings = "memory.limit = '32MiB'\n"
@@ -118,7 +111,7 @@ func TestMemory_FollowsTheSizingRuleWithHugeSessions(t *testing.T) {
 	if stored.Load() == 0 {
 		t.Error("no session was stored")
 	}
-	for i, d := range append(cluster.Servers, agent) {
+	for i, d := range agent.Nodes() {
 		peak := d.PeakRSS()
 		t.Logf("peak RSS of daemon %d is %d MiB", i, peak>>20)
 		if peak > memoryBudget(limit) {
@@ -146,12 +139,24 @@ func stallClients(t *testing.T, d *harness.Daemon) {
 	}
 }
 
+// The container has what the sizing rule asks for with the default limit.
+func TestMemory_DefaultBuffersFitSmallContainer(t *testing.T) {
+	check.Slow(t)
+	check.RequireRoot(t, "create a cgroup")
+	container := harness.MemoryCgroup(t, 256<<20)
+	d := harness.NewDaemon(t, "")
+	d.Wrapper = container
+	d.Start()
+	stallClients(t, d)
+	timeSessionCycle(d.Dial("s"), 0)
+}
+
 // checkSizingRule fills the store through node, and compares the peak RSS of all daemons with the
 // rule. Only memory.limit differs from the defaults.
-func checkSizingRule(t *testing.T, limit int, node *harness.Daemon, daemons ...*harness.Daemon) {
+func checkSizingRule(t *testing.T, limit int, node *harness.Daemon) {
 	requireWithinBudget := func(phase string) {
 		t.Helper()
-		for i, d := range daemons {
+		for i, d := range node.Nodes() {
 			peak := d.PeakRSS()
 			t.Logf("%s: peak RSS of daemon %d is %d MiB", phase, i, peak>>20)
 			if peak > memoryBudget(limit) {
@@ -159,14 +164,15 @@ func checkSizingRule(t *testing.T, limit int, node *harness.Daemon, daemons ...*
 			}
 		}
 	}
-	fillCache(t, node, limit, 40_000, 3_000)
+	fillCache(t, node, limit, 900, 40_000, 3_000)
 	requireWithinBudget("full cache")
 	rewriteSessions(t, node, limit/32)
 	requireWithinBudget("large sessions")
 	stallClients(t, node)
 	requireWithinBudget("stalled clients")
-	daemons[0].Kill()
-	daemons[0].Start()
+	store := node.Stores()[0]
+	store.Kill()
+	store.Start()
 	requireWithinBudget("restart")
 }
 
@@ -186,17 +192,13 @@ func forEachLimit(t *testing.T, test func(t *testing.T, limit int, settings stri
 func TestMemory_FollowsTheSizingRule(t *testing.T) {
 	check.Slow(t)
 	forEachLimit(t, func(t *testing.T, limit int, settings string) {
-		d := harness.StartDaemon(t, settings+"data = 'DIR/data'\n")
-		fillCache(t, d, limit, 900)
-		checkSizingRule(t, limit, d, d)
-	})
-}
-
-func TestMemory_FollowsTheSizingRuleInACluster(t *testing.T) {
-	check.Slow(t)
-	forEachLimit(t, func(t *testing.T, limit int, settings string) {
-		cluster := harness.StartCluster(t, settings)
-		agent := cluster.StartAgent(settings)
-		checkSizingRule(t, limit, agent, append(cluster.Servers, agent)...)
+		harness.ForEachTopology(t, func(t *testing.T) {
+			d := harness.NewDaemon(t, settings+"data = 'DIR/data'\n")
+			if d.Differs("Memory") {
+				d.Env = append(d.Env, fmt.Sprintf("COATCHECK_MEMORY_LIMIT=%dMiB", limit>>20))
+			}
+			d.Start()
+			checkSizingRule(t, limit, d)
+		})
 	})
 }

@@ -77,6 +77,7 @@ func TestUnreadDescriptors_OfOneUserSpareOthers(t *testing.T) {
 }
 
 func TestContention_MemoryIsBoundedPerTenant(t *testing.T) {
+	harness.SkipAgentRun(t, "the report is not replicated, and filling it would take 800,000 consecutive fsyncs")
 	check.Slow(t)
 	check.RequireRoot(t, "act as other users")
 	const users, routes = 400, 1_000
@@ -88,7 +89,7 @@ func TestContention_MemoryIsBoundedPerTenant(t *testing.T) {
 		requests = append(requests, request("session.open", "id", "id", "token", "t", "route", route)...)
 		requests = append(requests, request("session.release", "id", "id", "token", "t")...)
 	}
-	before := d.RSS()
+	measureGrowth := trackGrowth(d)
 	for user := range users {
 		hello := client.AppendRequest(nil, 1, "hello", harness.Params("version", client.ProtocolVersion, "client", "raw/1", "user", fmt.Sprint("user", user)))
 		connect(t, d, "a", 1, func(nc net.Conn) error {
@@ -98,7 +99,7 @@ func TestContention_MemoryIsBoundedPerTenant(t *testing.T) {
 			return errors.Join(err, <-read)
 		})
 	}
-	growth := d.RSS() - before
+	growth := measureGrowth()
 	t.Logf("%d users with %d routes each use %d MiB", users, routes, growth>>20)
 	if growth > 32<<20 {
 		t.Errorf("the daemon grew by %d MiB, want at most 32", growth>>20)

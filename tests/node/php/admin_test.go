@@ -37,10 +37,12 @@ func TestLockFailures_AreReportedWithoutSecrets(t *testing.T) {
 		`coatcheck_lock_wait_seconds_count{outcome="busy"}`:                   1,
 		`coatcheck_lock_hold_seconds_count`:                                   3,
 		`coatcheck_connections`:                                               1,
-		`coatcheck_sessions`:                                                  1,
 	} {
 		require(t, s.Metric(sample) >= minimum, "%s = %v, want at least %v", sample,
 			s.Metric(sample), minimum)
+	}
+	for _, store := range s.Reporters() {
+		store.AwaitMetric("coatcheck_sessions", 1)
 	}
 	s.Stop()
 	for _, tc := range []struct {
@@ -59,7 +61,9 @@ func TestLockFailures_AreReportedWithoutSecrets(t *testing.T) {
 			strings.HasSuffix(fmt.Sprint(line["route"]), "/count.php") &&
 			strings.Contains(lines[0], tc.detail), "unexpected log line: %s", lines[0])
 	}
-	output += s.Log()
+	for _, node := range s.Nodes() {
+		output += node.Log()
+	}
 	require(t, strings.Contains(output, harness.SessionHandle(v.id)),
 		"output does not contain the session handle")
 	leaked := regexp.MustCompile(`[0-9a-f]{20,}|` + v.id[:7] + "|" +

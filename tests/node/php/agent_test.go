@@ -33,6 +33,7 @@ func startAgentSite(t *testing.T, cluster *harness.Cluster, lease time.Duration,
 // TestAgent shares one cluster among its subtests. Each starts its own agent, and uses another to
 // contend for the locks.
 func TestAgent(t *testing.T) {
+	harness.SkipAgentRun(t, harness.OwnCluster)
 	check.Slow(t)
 	harness.RequirePHP(t)
 	cluster := harness.StartCluster(t, "")
@@ -51,6 +52,7 @@ func TestAgent(t *testing.T) {
 }
 
 func TestAgent_ServesBothHandlers(t *testing.T) {
+	harness.SkipAgentRun(t, harness.OwnCluster)
 	check.Slow(t)
 	harness.RequirePHP(t)
 	cfg := disableFunctions("debug_backtrace", "getmypid")

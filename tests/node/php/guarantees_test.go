@@ -118,8 +118,8 @@ func TestGuarantee6_Durability(t *testing.T) {
 func TestGuarantee7_FloodEvictsNoLabeledSessionOrLock(t *testing.T) {
 	t.Parallel()
 	c := harness.StartDaemon(t, "memory.limit = '2MiB'\n").Dial("s")
-	c.MustCall("session.commit", "id", "visitor", "data", "n|i:1;", "label", "alice", "ttl_ms", 60_000)
-	c.MustCall("lock.acquire", "name", "report", "token", "mine")
+	c.MustCall("session.commit", "id", "visitor", "data", "n|i:1;", "label", "alice", "ttl_ms", longLease.Milliseconds())
+	c.MustCall("lock.acquire", "name", "report", "token", "mine", "lease_ms", longLease.Milliseconds())
 	value := make([]byte, 4<<10)
 	rand.Read(value) // incompressible
 	for i := range 2000 {

@@ -136,6 +136,7 @@ func TestRestart_ReleasesLocksOfEndedHolders(t *testing.T) {
 }
 
 func TestRestart_OfServerKeepsLocksOfLiveHolders(t *testing.T) {
+	harness.SkipAgentRun(t, harness.OwnCluster)
 	check.Slow(t)
 	harness.RequirePHP(t)
 	cfg := leaseConfig(2*restartLease, harness.SocketGroupSetting()) // its groups need elections too

@@ -39,6 +39,7 @@ type service struct {
 
 func newService(t *testing.T) *service {
 	t.Helper()
+	harness.SkipAgentRun(t, "it checks configuration files, which state their own role")
 	check.RequireRoot(t, "run the daemon as another user")
 	s := &service{Daemon: harness.NewDaemon(t, ""), t: t}
 	s.Wrapper = asService

@@ -1,7 +1,6 @@
 package tenants
 
 import (
-	"errors"
 	"fmt"
 	"os"
 	"os/exec"
@@ -17,14 +16,8 @@ import (
 // forEachMode runs test against a standalone daemon and against an agent. Both have tenants a and b.
 func forEachMode(t *testing.T, configure func(*harness.Daemon), test func(*testing.T, *harness.Daemon)) {
 	const settings = "[tenants.a]\nsocket = 'DIR/a'\nmode = '0666'\n[tenants.b]\nsocket = 'DIR/b'\n"
-	t.Run("standalone", func(t *testing.T) {
+	harness.ForEachTopology(t, func(t *testing.T) {
 		d := harness.NewDaemon(t, settings)
-		configure(d)
-		d.Start()
-		test(t, d)
-	})
-	t.Run("cluster", func(t *testing.T) {
-		d := harness.StartCluster(t, settings).NewAgent(settings)
 		configure(d)
 		d.Start()
 		test(t, d)
@@ -74,7 +67,7 @@ func TestTenantSocket_RootIsNotAnOperator(t *testing.T) {
 			{"cluster.reload"},
 		} {
 			reason := "no_cluster"
-			if strings.HasSuffix(t.Name(), "/cluster") {
+			if d.Cluster != nil {
 				reason = "not_operator"
 			}
 			root.MustFail(client.Refused, reason, request[0].(string), request[1:]...)
@@ -95,11 +88,6 @@ func TestTenantSocket_DaemonUIDHasNoPrivileges(t *testing.T) {
 	runAsDaemonUID := func(d *harness.Daemon) {
 		d.User = daemonUID
 		harness.Must(t, os.Chown(d.Dir, daemonUID, daemonUID))
-		for _, variable := range d.Env {
-			if file, found := strings.CutPrefix(variable, "COATCHECK_CLUSTER_SECRET_FILE="); found {
-				harness.Must(t, errors.Join(os.Chown(file, 0, daemonUID), os.Chmod(file, 0o640)))
-			}
-		}
 	}
 	forEachMode(t, runAsDaemonUID, func(t *testing.T, d *harness.Daemon) {
 		harness.Must(t, writeSession(t, d.Dial("a"), "of-root", []byte("login")))

@@ -185,8 +185,10 @@ func TestMemoryLimit_AffectsOnlyOwnTenant(t *testing.T) {
 	if s := b.MustCall("server.status"); harness.Field(t, s, "values") != int64(valueCount) || harness.Field(t, s, "evicted") != int64(0) {
 		t.Errorf("tenant b's values were evicted: %v", s)
 	}
-	if n := d.Metric(`coatcheck_tenant_memory_bytes{tenant="a"}`); n <= 0 || n > 1<<20 {
-		t.Errorf("tenant a uses %v bytes, want up to 1 MiB", n)
+	for _, store := range d.Reporters() {
+		if n := store.Metric(`coatcheck_tenant_memory_bytes{tenant="a"}`); n <= 0 || n > 1<<20 {
+			t.Errorf("tenant a uses %v bytes, want up to 1 MiB", n)
+		}
 	}
 }
 
@@ -202,7 +204,7 @@ func TestSharedMemoryLimit_EvictsFromLargestTenant(t *testing.T) {
 	if s := b.MustCall("server.status"); harness.Field(t, s, "values") != int64(20) {
 		t.Errorf("tenant b's values were evicted: %v", s)
 	}
-	d.AwaitLog("tenant without a memory limit can exhaust memory.limit")
+	d.Reporters()[0].AwaitLog("tenant without a memory limit can exhaust memory.limit")
 }
 
 func TestMain(m *testing.M) { os.Exit(harness.Main(m)) }

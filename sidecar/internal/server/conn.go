@@ -377,13 +377,18 @@ func (c *Conn) Flush() error {
 // requestsPerYield bounds how long a client that pipelines requests keeps its processor.
 const requestsPerYield = 32
 
-// FinishRequest counts a served request, and periodically lets other connections run.
-func (c *Conn) FinishRequest() {
+// FinishRequest counts a served request, and periodically lets other connections run. It returns
+// io.EOF once draining has timed out, because the rest of a pipeline could take minutes.
+func (c *Conn) FinishRequest() error {
+	if c.draining.Load() && c.server.Context.Err() != nil {
+		return io.EOF
+	}
 	c.unyielded++
 	if c.unyielded >= requestsPerYield {
 		c.unyielded = 0
 		runtime.Gosched()
 	}
+	return nil
 }
 
 // Send writes complete responses, for which the caller holds reserved bytes of the output buffer

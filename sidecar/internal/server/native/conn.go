@@ -154,7 +154,7 @@ func (c *conn) AppendCloseReason(err error) {
 
 // Serve executes every complete frame in the input and returns the number of bytes consumed.
 func (c *conn) Serve(in []byte) (used int, err error) {
-	for rest := in; ; c.FinishRequest() {
+	for rest := in; ; {
 		var frame []byte
 		frame, rest, err = wire.NextFrame(rest, c.s.cfg.MaxFrame)
 		switch {
@@ -172,6 +172,9 @@ func (c *conn) Serve(in []byte) (used int, err error) {
 		}
 		if err == nil && len(c.Out) >= server.FlushSize {
 			err = c.Flush()
+		}
+		if err == nil {
+			err = c.FinishRequest()
 		}
 		if err != nil {
 			return 0, err

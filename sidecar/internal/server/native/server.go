@@ -41,7 +41,7 @@ type Config struct {
 	UserAliases map[string]string
 	// Status returns a status report.
 	Status func(context.Context, status.Query) status.Report
-	// StatusMayBlock means that even this tenant's basic report queries php-fpm or other nodes.
+	// StatusMayBlock means that even this tenant's basic report queries php-fpm.
 	StatusMayBlock bool
 	// IsMainSocket lets operators manage all tenants and the cluster through this socket.
 	IsMainSocket bool

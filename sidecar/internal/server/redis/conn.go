@@ -158,7 +158,9 @@ func (c *conn) serveCommands() error {
 				return err
 			}
 		}
-		c.FinishRequest()
+		if err := c.FinishRequest(); err != nil {
+			return err
+		}
 	}
 	return io.EOF
 }

@@ -99,7 +99,9 @@ func (c *conn) serveQueued() error {
 			}
 		}
 		if !outcome.Attempted {
-			c.FinishRequest()
+			if err := c.FinishRequest(); err != nil {
+				return err
+			}
 		}
 	}
 	return nil

@@ -84,10 +84,9 @@ func (r *reporter) fetchContention(ctx context.Context, q status.Query) *status.
 // seesHost reports whether a tenant's reports include the php-fpm pool and the cluster node.
 func seesHost(tenant string) bool { return tenant == "" || tenant == config.DefaultTenant }
 
-// mayBlock reports whether a tenant's basic report queries php-fpm or other nodes.
-func (r *reporter) mayBlock(tenant string) bool {
-	return r.cfg.Cluster.IsAgent() || (r.pool != nil && seesHost(tenant))
-}
+// mayBlock reports whether a tenant's basic report queries php-fpm. An agent's reads do not count:
+// like any other command, they must take turns on their connection.
+func (r *reporter) mayBlock(tenant string) bool { return r.pool != nil && seesHost(tenant) }
 
 func (r *reporter) scope() string {
 	switch {

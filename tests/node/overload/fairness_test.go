@@ -182,12 +182,11 @@ func encodeCommands(commands ...string) []byte {
 }
 
 // findKeyInGroupOf returns another key that can be in a transaction with key.
-func findKeyInGroupOf(t *testing.T, d *harness.Daemon, key string) string {
+func findKeyInGroupOf(t *testing.T, d *harness.Daemon, c *harness.Redis, key string) string {
 	t.Helper()
 	if !d.Differs("Transactions") {
 		return "other"
 	}
-	c := d.Redis()
 	for i := range 1_000 {
 		other := fmt.Sprint("other", i)
 		if !strings.HasPrefix(c.Transact("EXISTS", key, other), "-CROSSSLOT") {
@@ -238,7 +237,9 @@ func TestFairness_ExpensiveRequestsDoNotStallOtherClients(t *testing.T) {
 	}
 	c.Do("SET", "large", string(randomBytes(15<<20)))
 	c.Do("SET", "zeros", string(make([]byte, 15<<20)))
-	renamed := findKeyInGroupOf(t, d, "large")
+	renamed := findKeyInGroupOf(t, d, c, "large")
+	// The daemon notices a disconnect when it replies, and a cluster replicates each renamed value.
+	flushReplies := "ECHO " + strings.Repeat("x", 64<<10)
 	manyKeys := strings.Repeat(" k", 10_000)
 
 	visitor := d.Dial("other")
@@ -259,7 +260,7 @@ func TestFairness_ExpensiveRequestsDoNotStallOtherClients(t *testing.T) {
 		"EXISTS":    encodeCommands("EXISTS" + manyKeys),
 		"EXEC":      encodeCommands("MULTI", "EXISTS"+manyKeys, "EXEC"),
 		"APPEND":    encodeCommands("APPEND large x", "APPEND zeros x"),
-		"RENAME":    encodeCommands("RENAME large "+renamed, "RENAME "+renamed+" large"),
+		"RENAME":    encodeCommands("RENAME large "+renamed, "RENAME "+renamed+" large", flushReplies),
 		"FLUSHDB":   encodeCommands("SELECT 5", "FLUSHDB", "SELECT 0"),
 	} {
 		socket, preamble := "resp", []byte(nil)
@@ -267,6 +268,7 @@ func TestFairness_ExpensiveRequestsDoNotStallOtherClients(t *testing.T) {
 			socket, preamble = "s", hello()
 		}
 		t.Run(name, func(t *testing.T) {
+			defer d.AwaitMetric(`coatcheck_tenant_connections{tenant="default"}`, 1) // the flood has ended
 			defer startFlood(t, d, socket, 1, preamble, payload)()
 			latency := measureMedianCycle(t, d, visitor)
 			t.Logf("median latency %v, %.1f times the baseline", latency.Round(time.Microsecond), float64(latency)/float64(baseline))
@@ -312,13 +314,29 @@ func TestFairness_OthersAreServedDuringKeys(t *testing.T) {
 	}
 }
 
+// A cluster would need minutes for these commands, because it replicates the value each time.
+func TestShutdown_DoesNotWaitForExpensivePipeline(t *testing.T) {
+	d := harness.StartDaemon(t, "resp = 'unix:DIR/resp'\n")
+	c := d.Redis()
+	if reply := c.DoString("SET", "large", string(randomBytes(8<<20))); reply != "+OK" {
+		t.Fatalf("SET = %s", reply)
+	}
+	renamed := findKeyInGroupOf(t, d, c, "large")
+	c.Send(string(bytes.Repeat(encodeCommands("RENAME large "+renamed, "RENAME "+renamed+" large"), 800)))
+	start := time.Now()
+	d.Stop()
+	if elapsed := time.Since(start); elapsed > harness.HalfLease {
+		t.Errorf("the shutdown took %v, during which locks could expire", elapsed)
+	}
+}
+
 // The memory and journal cost of APPEND must not depend on the size of the value. If it did, these
 // 9 KB of commands would allocate 3 GiB.
 func TestAppend_InTransactionDoesNotCopyValues(t *testing.T) {
 	d := harness.StartDaemon(t, "resp = 'unix:DIR/resp'\ndata = 'DIR/data'\n")
 	c := d.Redis()
 	c.Do("SET", "large", string(randomBytes(15<<20)))
-	zeros := findKeyInGroupOf(t, d, "large")
+	zeros := findKeyInGroupOf(t, d, c, "large")
 	c.Do("SET", zeros, string(make([]byte, 15<<20)))
 	store := d.Reporters()[0]
 	store.AwaitMetric("coatcheck_values", 2)

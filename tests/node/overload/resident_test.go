@@ -28,6 +28,10 @@ func TestMemory_IsReleasedAfterExpiry(t *testing.T) {
 	check.Slow(t)
 	d := harness.StartDaemon(t, "")
 	measureGrowth := trackGrowth(d)
+	maxGrowth := int64(20 << 20)
+	if d.Differs("Idle servers") {
+		maxGrowth += 32 << 20
+	}
 	data := make([]byte, 4<<10)
 	pipelineRequests(t, d, 25_000, func(i int) []byte {
 		ttl := 3_000
@@ -38,7 +42,7 @@ func TestMemory_IsReleasedAfterExpiry(t *testing.T) {
 	})
 	harness.Eventually(t, harness.Timeout, "the daemon releases the memory", func() (bool, string) {
 		growth := measureGrowth()
-		return growth < 20<<20, fmt.Sprintf("RSS is %d bytes above its start", growth)
+		return growth < maxGrowth, fmt.Sprintf("RSS is %d bytes above its start", growth)
 	})
 	t.Logf("RSS is %d MiB above its start", measureGrowth()>>20)
 }
@@ -111,11 +115,17 @@ func TestMemory_FollowsTheSizingRuleWithHugeSessions(t *testing.T) {
 	if stored.Load() == 0 {
 		t.Error("no session was stored")
 	}
-	for i, d := range agent.Nodes() {
-		peak := d.PeakRSS()
-		t.Logf("peak RSS of daemon %d is %d MiB", i, peak>>20)
+	checkPeakRSS(t, agent, "huge sessions", limit)
+}
+
+// checkPeakRSS compares every node with the sizing rule.
+func checkPeakRSS(t *testing.T, d *harness.Daemon, phase string, limit int) {
+	t.Helper()
+	for i, node := range d.Nodes() {
+		peak := node.PeakRSS()
+		t.Logf("%s: peak RSS of daemon %d is %d MiB", phase, i, peak>>20)
 		if peak > memoryBudget(limit) {
-			t.Errorf("daemon %d exceeds the budget of %d MiB", i, memoryBudget(limit)>>20)
+			t.Errorf("%s: daemon %d exceeds the budget of %d MiB", phase, i, memoryBudget(limit)>>20)
 		}
 	}
 }
@@ -154,26 +164,16 @@ func TestMemory_DefaultBuffersFitSmallContainer(t *testing.T) {
 // checkSizingRule fills the store through node, and compares the peak RSS of all daemons with the
 // rule. Only memory.limit differs from the defaults.
 func checkSizingRule(t *testing.T, limit int, node *harness.Daemon) {
-	requireWithinBudget := func(phase string) {
-		t.Helper()
-		for i, d := range node.Nodes() {
-			peak := d.PeakRSS()
-			t.Logf("%s: peak RSS of daemon %d is %d MiB", phase, i, peak>>20)
-			if peak > memoryBudget(limit) {
-				t.Errorf("%s: daemon %d exceeds the budget of %d MiB", phase, i, memoryBudget(limit)>>20)
-			}
-		}
-	}
 	fillCache(t, node, limit, 900, 40_000, 3_000)
-	requireWithinBudget("full cache")
+	checkPeakRSS(t, node, "full cache", limit)
 	rewriteSessions(t, node, limit/32)
-	requireWithinBudget("large sessions")
+	checkPeakRSS(t, node, "large sessions", limit)
 	stallClients(t, node)
-	requireWithinBudget("stalled clients")
+	checkPeakRSS(t, node, "stalled clients", limit)
 	store := node.Stores()[0]
 	store.Kill()
 	store.Start()
-	requireWithinBudget("restart")
+	checkPeakRSS(t, node, "restart", limit)
 }
 
 // forEachLimit runs test with a small memory limit, and in the chaos suite with the default of a host

@@ -34,9 +34,5 @@ func TestMemory_FollowsTheSizingRuleWithReusedBuffers(t *testing.T) {
 			return open <= connections, fmt.Sprint(open)
 		})
 	}
-	peak := d.PeakRSS()
-	t.Logf("peak RSS is %d MiB", peak>>20)
-	if peak > memoryBudget(limit) {
-		t.Errorf("the daemon exceeds the budget of %d MiB", memoryBudget(limit)>>20)
-	}
+	checkPeakRSS(t, d, "reused buffers", limit)
 }

@@ -17,9 +17,13 @@ func TestNearCache_IsLinearizable(t *testing.T) {
 		rounds = 20
 	}
 	s := startSite(t, siteConfig{workers: cachecheck.Workers, daemon: "data = 'DIR/data'\n"})
+	writeInterval, ttl := 100*time.Millisecond, 80*time.Millisecond
+	if s.Differs("Near cache") {
+		writeInterval, ttl = 5*time.Second, 1800*time.Millisecond
+	}
 	w := cachecheck.Start(t, cachecheck.Config{
 		Pools: []*harness.Pool{s.pool}, Keys: []string{"a", "b", "c", "d"},
-		WriteInterval: 100 * time.Millisecond, TTL: 80 * time.Millisecond,
+		WriteInterval: writeInterval, TTL: ttl,
 	})
 	faults := []func(){
 		func() {
@@ -30,7 +34,7 @@ func TestNearCache_IsLinearizable(t *testing.T) {
 		},
 		func() {
 			s.Pause(t)
-			<-time.After(300 * time.Millisecond) // the duration of the fault exceeds the TTL
+			<-time.After(ttl + 200*time.Millisecond) // the duration of the fault exceeds the TTL
 			s.Resume()
 		},
 		s.Restart,

@@ -1,6 +1,7 @@
 package php
 
 import (
+	"fmt"
 	"strings"
 	"testing"
 
@@ -37,7 +38,7 @@ func TestReadAndClose_TakesOneRoundTripAndWritesNothing(t *testing.T) {
 	v.get("count.php").MustBeOK(t)
 	v.get("count.php").MustBeOK(t) // moves the session to the protected segment
 
-	calls, journalBytes := s.countCalls(), s.TryMetrics()[journalBytesMetric]
+	calls, journalBytes := s.countCalls(), s.countJournalBytes()
 	require(t, journalBytes > 0, "%s is missing", journalBytesMetric)
 	if got := v.readSession(t, "ini[session.use_strict_mode]=1"); got != `{"n":2}` {
 		t.Errorf("read %s", got)
@@ -45,9 +46,29 @@ func TestReadAndClose_TakesOneRoundTripAndWritesNothing(t *testing.T) {
 	if got := s.countCalls() - calls; got != 1 {
 		t.Errorf("read_and_close made %v calls, want 1", got)
 	}
-	if got := s.TryMetrics()[journalBytesMetric] - journalBytes; got != 0 {
+	if got := s.countJournalBytes() - journalBytes; got != 0 {
 		t.Errorf("read_and_close wrote %v bytes to the journal", got)
 	}
+}
+
+// countJournalBytes waits until the count is stable, because followers and commit records lag behind
+// the acknowledgement.
+func (s *site) countJournalBytes() (written float64) {
+	const quietPolls = 20
+	unchanged := 0
+	harness.Eventually(s.t, harness.Timeout, "the journals are idle", func() (bool, string) {
+		previous := written
+		written = 0
+		for _, store := range s.Reporters() {
+			written += store.Metric(journalBytesMetric)
+		}
+		unchanged++
+		if written != previous {
+			unchanged = 0
+		}
+		return unchanged == quietPolls, fmt.Sprint(written)
+	})
+	return written
 }
 
 const journalBytesMetric = "coatcheck_journal_written_bytes_total"

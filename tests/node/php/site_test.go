@@ -87,7 +87,7 @@ func (s *site) awaitStatus(field string, value int64) {
 	what := fmt.Sprint(field, " is ", value)
 	harness.Eventually(s.t, harness.Timeout, what, func() (bool, string) {
 		status := s.MustCall("server.status")
-		return harness.Field(s.t, status, field) == value, fmt.Sprint(status, s.AdminGet("/v1/locks"))
+		return harness.Field(s.t, status, field) == value, fmt.Sprint(status, s.MustCall("server.locks"))
 	})
 }
 

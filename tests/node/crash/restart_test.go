@@ -41,6 +41,7 @@ func BenchmarkRestart(b *testing.B) {
 }
 
 func TestRecovery_ReportsStartingUntilReady(t *testing.T) {
+	harness.SkipAgentRun(t, "an agent has no journal to recover")
 	check.Slow(t)
 	t.Parallel()
 	const sessions = 100_000 // makes recovery long enough to observe

@@ -238,8 +238,6 @@ func TestFairness_ExpensiveRequestsDoNotStallOtherClients(t *testing.T) {
 	c.Do("SET", "large", string(randomBytes(15<<20)))
 	c.Do("SET", "zeros", string(make([]byte, 15<<20)))
 	renamed := findKeyInGroupOf(t, d, c, "large")
-	// The daemon notices a disconnect when it replies, and a cluster replicates each renamed value.
-	flushReplies := "ECHO " + strings.Repeat("x", 64<<10)
 	manyKeys := strings.Repeat(" k", 10_000)
 
 	visitor := d.Dial("other")
@@ -260,15 +258,17 @@ func TestFairness_ExpensiveRequestsDoNotStallOtherClients(t *testing.T) {
 		"EXISTS":    encodeCommands("EXISTS" + manyKeys),
 		"EXEC":      encodeCommands("MULTI", "EXISTS"+manyKeys, "EXEC"),
 		"APPEND":    encodeCommands("APPEND large x", "APPEND zeros x"),
-		"RENAME":    encodeCommands("RENAME large "+renamed, "RENAME "+renamed+" large", flushReplies),
+		"RENAME":    encodeCommands("RENAME large "+renamed, "RENAME "+renamed+" large"),
 		"FLUSHDB":   encodeCommands("SELECT 5", "FLUSHDB", "SELECT 0"),
 	} {
 		socket, preamble := "resp", []byte(nil)
 		if payload[0] != '*' {
 			socket, preamble = "s", hello()
+		} else if d.Cluster != nil {
+			// An agent notices a disconnect only when it replies, and would carry its backlog into the next case.
+			payload = append(payload, encodeCommands("ECHO "+strings.Repeat("x", 64<<10))...)
 		}
 		t.Run(name, func(t *testing.T) {
-			defer d.AwaitMetric(`coatcheck_tenant_connections{tenant="default"}`, 1) // the flood has ended
 			defer startFlood(t, d, socket, 1, preamble, payload)()
 			latency := measureMedianCycle(t, d, visitor)
 			t.Logf("median latency %v, %.1f times the baseline", latency.Round(time.Microsecond), float64(latency)/float64(baseline))

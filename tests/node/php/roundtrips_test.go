@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/coatcheck/coatcheck/tests/internal/harness"
 )
@@ -38,36 +39,28 @@ func TestReadAndClose_TakesOneRoundTripAndWritesNothing(t *testing.T) {
 	v.get("count.php").MustBeOK(t)
 	v.get("count.php").MustBeOK(t) // moves the session to the protected segment
 
-	calls, journalBytes := s.countCalls(), s.countJournalBytes()
-	require(t, journalBytes > 0, "%s is missing", journalBytesMetric)
-	if got := v.readSession(t, "ini[session.use_strict_mode]=1"); got != `{"n":2}` {
-		t.Errorf("read %s", got)
+	var timeout time.Duration
+	if s.Differs("Idle servers") { // any one read may coincide with a record of Raft's
+		timeout = harness.Timeout
 	}
-	if got := s.countCalls() - calls; got != 1 {
-		t.Errorf("read_and_close made %v calls, want 1", got)
-	}
-	if got := s.countJournalBytes() - journalBytes; got != 0 {
-		t.Errorf("read_and_close wrote %v bytes to the journal", got)
-	}
+	harness.Eventually(t, timeout, "read_and_close writes nothing to the journal", func() (bool, string) {
+		calls, journalBytes := s.countCalls(), s.countJournalBytes()
+		require(t, journalBytes > 0, "%s is missing", journalBytesMetric)
+		if got := v.readSession(t, "ini[session.use_strict_mode]=1"); got != `{"n":2}` {
+			t.Errorf("read %s", got)
+		}
+		if got := s.countCalls() - calls; got != 1 {
+			t.Errorf("read_and_close made %v calls, want 1", got)
+		}
+		written := s.countJournalBytes() - journalBytes
+		return written == 0, fmt.Sprint(written, " bytes")
+	})
 }
 
-// countJournalBytes waits until the count is stable, because followers and commit records lag behind
-// the acknowledgement.
 func (s *site) countJournalBytes() (written float64) {
-	const quietPolls = 20
-	unchanged := 0
-	harness.Eventually(s.t, harness.Timeout, "the journals are idle", func() (bool, string) {
-		previous := written
-		written = 0
-		for _, store := range s.Reporters() {
-			written += store.Metric(journalBytesMetric)
-		}
-		unchanged++
-		if written != previous {
-			unchanged = 0
-		}
-		return unchanged == quietPolls, fmt.Sprint(written)
-	})
+	for _, store := range s.Reporters() {
+		written += store.Metric(journalBytesMetric)
+	}
 	return written
 }
 

@@ -11,6 +11,9 @@ const (
 	valueShareDivisor = 8
 	// probationaryShareDivisor sizes the part of the sessions' room that the cache cannot take from new sessions.
 	probationaryShareDivisor = 16
+	// importHeadroomDivisor sizes the part of a limit that an import leaves free. In a cluster, background
+	// eviction would otherwise drop what was just imported. It allows for other leaders' writes in flight.
+	importHeadroomDivisor = headroomDivisor / 2
 )
 
 // demand is the additional memory that a write needs.
@@ -52,8 +55,12 @@ func (u *usage) budget(d demand) budget {
 
 	evictable, unevictable := wanted(command.EvictableValues), wanted(command.UnevictableValues)
 	locks, lockReserve := wanted(command.NamedLocks), u.limit/lockReserveDivisor
+	capacity := u.limit - lockReserve - u.reserved.Load()
+	if d.isImport {
+		capacity -= u.limit / importHeadroomDivisor
+	}
 	return budget{
-		capacity: u.limit - lockReserve - u.reserved.Load(),
+		capacity: capacity,
 		sessions: u.entryBytes() + d.bytes - evictable - unevictable - locks,
 		// Fragmentation takes at most half of the cache's room, and none from anything else.
 		evictable:   evictable + min(u.fragmentation.Load(), evictable),

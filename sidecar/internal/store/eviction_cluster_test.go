@@ -143,3 +143,20 @@ func TestEvict_SparesWhatIsInUse(t *testing.T) {
 		}
 	}
 }
+
+func TestEvict_MakesNoRoomForAnImportAtItsExpense(t *testing.T) {
+	var site busySite
+	site.start(t)
+	const sessionBytes = 50_000
+	copied := 0
+	for n := range 2 * busySiteLimit / sessionBytes {
+		session := &command.SessionImport{Header: forKey(fmt.Sprint(n)), Value: make([]byte, sessionBytes), TTLMillis: 60_000}
+		if site.applyOnLeader(session).Applied {
+			copied++
+		}
+		site.tick()
+	}
+	if stored := site.memoryStats().Sessions; stored != copied || copied < busySiteLimit*7/8/sessionBytes {
+		t.Errorf("%d sessions were imported, and %d are stored", copied, stored)
+	}
+}

@@ -37,6 +37,9 @@ func (sh *shard) importSession(sess *session, c *command.SessionImport) command.
 		c.Response.Outcome = command.ImportUnchanged
 	}
 	commit := command.SessionCommit{Header: c.Header, Value: c.Value, TTLMillis: c.TTLMillis, Protect: true}
+	if need := (demand{class: command.ProtectedSessions, bytes: sess.growth(&commit), isImport: true}); !sh.fits(need) {
+		return sh.outOfMemory(need)
+	}
 	r := sh.writeSession(sess, &commit)
 	if !r.Applied {
 		return r

@@ -162,6 +162,10 @@ func TestRegenerate_AtMemoryLimitKeepsSession(t *testing.T) {
 			evicted := harness.Field(t, s.MustCall("server.status"), "evicted_sessions")
 			require(t, evicted == int64(0), "imports have evicted %v sessions instead of failing", evicted)
 		}
+		for i := range 100 { // fills what an import leaves free
+			s.MustCall("session.commit", "id", fmt.Sprint("bot", i), "data", make([]byte, 1<<10), "ttl_ms", 600_000)
+			s.MustCall("session.open", "id", v.id)
+		}
 		v = s.successor(s.run(v, "move").MustBeOK(t))
 		s.assertStored(v, `{"user":"eve"}`)
 		s.assertStored(s.successor(s.run(v, "unset:user,move").MustBeOK(t)), "[]")

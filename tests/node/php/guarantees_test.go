@@ -117,12 +117,17 @@ func TestGuarantee6_Durability(t *testing.T) {
 
 func TestGuarantee7_FloodEvictsNoLabeledSessionOrLock(t *testing.T) {
 	t.Parallel()
+	harness.ForEachPace(t, 2<<20, checkLabeledSessionAndLockSurvive)
+}
+
+func checkLabeledSessionAndLockSurvive(t *testing.T, pace *harness.Pace) {
 	c := harness.StartDaemon(t, "memory.limit = '2MiB'\n").Dial("s")
 	c.MustCall("session.commit", "id", "visitor", "data", "n|i:1;", "label", "alice", "ttl_ms", longLease.Milliseconds())
 	c.MustCall("lock.acquire", "name", "report", "token", "mine", "lease_ms", longLease.Milliseconds())
 	value := make([]byte, 4<<10)
 	rand.Read(value) // incompressible
 	for i := range 2000 {
+		pace.Wait(2 * len(value))
 		c.MustCall("kv.set", "key", fmt.Sprint(i), "value", value, "evictable", true)
 		c.MustCall("session.commit", "id", fmt.Sprint("bot", i), "data", value, "ttl_ms", 60_000)
 		c.MustCall("session.open", "id", fmt.Sprint("bot", i))

@@ -153,6 +153,10 @@ func randomBytes(n int) []byte {
 
 // Both evictions and rejections are confined to the tenant that reached its limit.
 func TestMemoryLimit_AffectsOnlyOwnTenant(t *testing.T) {
+	harness.ForEachPace(t, 1<<20, checkTenantLimit)
+}
+
+func checkTenantLimit(t *testing.T, pace *harness.Pace) {
 	d := startDaemon(t, "", "memory_limit = '1MiB'", "")
 	a, b, redis := d.Dial("a"), d.Dial("b"), dialRedis(t, d, "a")
 	const valueCount = 50
@@ -160,6 +164,7 @@ func TestMemoryLimit_AffectsOnlyOwnTenant(t *testing.T) {
 		b.MustCall("kv.set", "key", fmt.Sprint("k", i), "value", randomBytes(10_000), "evictable", true)
 	}
 	for i := range 1000 {
+		pace.Wait(10_000)
 		a.MustCall("kv.set", "key", fmt.Sprint("k", i), "value", randomBytes(10_000), "evictable", true)
 	}
 	if n := harness.Field(t, a.MustCall("server.status"), "evicted"); n.(int64) < 800 {
@@ -193,12 +198,17 @@ func TestMemoryLimit_AffectsOnlyOwnTenant(t *testing.T) {
 }
 
 func TestSharedMemoryLimit_EvictsFromLargestTenant(t *testing.T) {
+	harness.ForEachPace(t, 4<<20, checkSharedLimit)
+}
+
+func checkSharedLimit(t *testing.T, pace *harness.Pace) {
 	d := startDaemon(t, "memory.limit = '4MiB'", "", "")
 	a, b := d.Dial("a"), d.Dial("b")
 	for i := range 20 {
 		b.MustCall("kv.set", "key", fmt.Sprint("k", i), "value", randomBytes(10_000), "evictable", true)
 	}
 	for i := range 1000 {
+		pace.Wait(10_000)
 		a.MustCall("kv.set", "key", fmt.Sprint("k", i), "value", randomBytes(10_000), "evictable", true)
 	}
 	if s := b.MustCall("server.status"); harness.Field(t, s, "values") != int64(20) {

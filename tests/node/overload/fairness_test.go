@@ -314,15 +314,17 @@ func TestFairness_OthersAreServedDuringKeys(t *testing.T) {
 	}
 }
 
-// A cluster would need minutes for these commands, because it replicates the value each time.
+// An agent would need minutes for these commands, because each fetches every bucket from the servers.
 func TestShutdown_DoesNotWaitForExpensivePipeline(t *testing.T) {
 	d := harness.StartDaemon(t, "resp = 'unix:DIR/resp'\n")
-	c := d.Redis()
-	if reply := c.DoString("SET", "large", string(randomBytes(8<<20))); reply != "+OK" {
-		t.Fatalf("SET = %s", reply)
-	}
-	renamed := findKeyInGroupOf(t, d, c, "large")
-	c.Send(string(bytes.Repeat(encodeCommands("RENAME large "+renamed, "RENAME "+renamed+" large"), 800)))
+	pipelineRequests(t, d, 10_000, func(i int) []byte { return request("kv.set", "key", "k", "value", "v", "bucket", fmt.Sprint("b", i)) })
+	const requestsMetric = `coatcheck_tenant_requests_total{tenant="default"}`
+	before := d.Metric(requestsMetric)
+	d.Redis().Send(strings.Repeat("INFO keyspace\r\n", 4_000))
+	harness.Eventually(t, harness.Timeout, "the pipeline is running", func() (bool, string) {
+		requests := d.Metric(requestsMetric)
+		return requests > before, fmt.Sprint(requests)
+	})
 	start := time.Now()
 	d.Stop()
 	if elapsed := time.Since(start); elapsed > harness.HalfLease {

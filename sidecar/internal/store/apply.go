@@ -150,14 +150,14 @@ func (s *Store) Apply(c command.Command) (r command.Result) {
 	s.prepare(c)
 	commit, isCommit := c.(*command.SessionCommit)
 	// A command that is rejected with Full has changed nothing, so it can run again after eviction.
-	for retries := 0; ; retries++ {
-		r = s.run(c)
-		if isCommit && commit.Response.Concurrent != nil {
-			r = s.mergeAndCommit(commit)
-		}
-		if r.Reason != command.Full || retries == maxEvictionRetries || !s.evictFor(c, &r) {
+	r = s.runAndMerge(c)
+	for retries := 0; r.Reason == command.Full && retries < maxEvictionRetries; retries++ {
+		d := demandOf(c, &r)
+		if !s.newEvictor(h).makeRoom(d) {
+			r = s.runOnCredit(c, d, r)
 			break
 		}
+		r = s.runAndMerge(c)
 	}
 	if isCommit && commit.Release && r.Status == command.Refused {
 		released := s.run(&command.SessionRelease{Header: commit.Header, Token: commit.Token})
@@ -166,6 +166,14 @@ func (s *Store) Apply(c command.Command) (r command.Result) {
 	}
 	r.Now = h.Now
 	finishResponse(c, h)
+	return r
+}
+
+func (s *Store) runAndMerge(c command.Command) command.Result {
+	r := s.run(c)
+	if commit, isCommit := c.(*command.SessionCommit); isCommit && commit.Response.Concurrent != nil {
+		return s.mergeAndCommit(commit)
+	}
 	return r
 }
 

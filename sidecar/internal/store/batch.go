@@ -55,9 +55,7 @@ func (s *Store) prepareBatch(c *command.Batch) {
 		need.bytes += memory
 	}
 	if need.bytes > 0 {
-		first := c.Header
-		first.Key = c.Commands[0].Head().Key
-		s.newEvictor(&first).makeRoom(need)
+		s.newEvictor(&c.Header).makeRoom(need)
 	}
 }
 

@@ -45,8 +45,8 @@ func (t *tenant) scope() scope { return scope{usage: &t.usage, tenants: []*tenan
 
 func (e *evictor) scopes() [2]scope { return [2]scope{e.requester.scope(), e.store.totalScope()} }
 
-// evictFor frees the memory that a rejected command needs and reports whether it succeeded.
-func (s *Store) evictFor(c command.Command, rejection *command.Result) bool {
+// demandOf returns the memory that a rejected command needs.
+func demandOf(c command.Command, rejection *command.Result) demand {
 	d := demand{class: rejection.Memory.Class, bytes: rejection.RequiredBytes}
 	switch c := c.(type) {
 	case *command.SessionCommit:
@@ -54,15 +54,32 @@ func (s *Store) evictFor(c command.Command, rejection *command.Result) bool {
 	case *command.SessionImport:
 		d.isImport = true
 	}
-	return s.newEvictor(c.Head()).makeRoom(d)
+	return d
+}
+
+// runOnCredit runs a rejected command again if only other leaders can evict for it, which they will
+// do afterwards. It may exceed the limit by its own size and the headroom. In any other case,
+// runOnCredit returns the rejection.
+func (s *Store) runOnCredit(c command.Command, d demand, rejection command.Result) command.Result {
+	if s.canEvict == nil || d.isImport || !s.newEvictor(c.Head()).canMakeRoom(d) {
+		return rejection
+	}
+	tenant := c.Head().Keyspace.Tenant
+	credit := d.bytes + rejection.Memory.Limit/headroomDivisor
+	s.chargeReserved(tenant, -credit)
+	defer s.chargeReserved(tenant, credit)
+	return s.runAndMerge(c)
+}
+
+// canMakeRoom reports whether evicting the surplus of all shards would make room for d.
+func (e *evictor) canMakeRoom(d demand) bool {
+	return e.requester.usage.canFitByEvicting(d) && e.store.total.canFitByEvicting(d)
 }
 
 // makeRoom evicts until d fits. It evicts nothing for a write that will be refused anyway.
 func (e *evictor) makeRoom(d demand) bool {
-	for _, sc := range e.scopes() {
-		if !sc.usage.canFitByEvicting(d) {
-			return false
-		}
+	if !e.canMakeRoom(d) {
+		return false
 	}
 	for _, sc := range e.scopes() {
 		if !e.evictUntilFits(sc, d) {

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 	"strconv"
+	"strings"
 	"testing"
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
@@ -158,5 +159,22 @@ func TestEvict_MakesNoRoomForAnImportAtItsExpense(t *testing.T) {
 	}
 	if stored := site.memoryStats().Sessions; stored != copied || copied < busySiteLimit*7/8/sessionBytes {
 		t.Errorf("%d sessions were imported, and %d are stored", copied, stored)
+	}
+}
+
+func TestEviction_LeaderWithoutVictimsAcceptsLoginsWithinABound(t *testing.T) {
+	fx := newFloodFixture(t, Limits{Total: floodLimit})
+	fx.flood("bot", strings.Repeat("x", 1000))
+	fx.store.OnShardChange(func(int, []byte) {}, func(int) bool { return false })
+	logins := 0
+	for logins < 100 && fx.visitAs("alice", fmt.Sprint("user", logins), strings.Repeat("x", 4000)).Applied {
+		logins++
+	}
+	if logins == 0 {
+		t.Error("a login was refused although other leaders can make room for it")
+	}
+	fx.assertPercent("sessions", 96, 100, command.ProbationarySessions, command.LabeledSessions)
+	if reserved := fx.store.total.reserved.Load(); reserved != 0 {
+		t.Errorf("%d bytes are still reserved", reserved)
 	}
 }

@@ -6,62 +6,33 @@ namespace Coatcheck\Laravel\Tests;
 
 use Coatcheck\Client\Client;
 use Coatcheck\Client\Tests\Support\ChildProcess;
-use Coatcheck\Client\Tests\Support\Daemon;
-use Coatcheck\Client\Tests\Support\ServerProcess;
 use Coatcheck\Client\Tests\Support\SpyTransport;
-use Coatcheck\Client\Tests\Support\TestEnvironment;
 use Coatcheck\Laravel\Cache\CoatcheckRepository;
 use Coatcheck\Laravel\Cache\CoatcheckStore;
-use Coatcheck\Laravel\Tests\Support\Laravel10RedisConnector;
-use Coatcheck\Laravel\Tests\Support\LaravelTestCase;
+use Coatcheck\Laravel\Tests\Support\DifferentialTestCase;
 use Coatcheck\Laravel\Tests\Support\Queue;
 use Coatcheck\Laravel\Tests\Support\TimedJob;
 use Illuminate\Cache\RateLimiter;
 use Illuminate\Cache\Repository;
 use Illuminate\Contracts\Debug\ExceptionHandler;
-use Illuminate\Encryption\Encrypter;
 use Illuminate\Foundation\Application;
 use Illuminate\Foundation\Bootstrap\SetRequestForConsole;
 use Illuminate\Http\Request;
-use Illuminate\Http\Response;
 use Illuminate\Queue\Connectors\ConnectorInterface;
 use Illuminate\Queue\MaxAttemptsExceededException;
 use Illuminate\Queue\NullQueue;
 use Illuminate\Queue\QueueManager;
 use Illuminate\Queue\Worker;
 use Illuminate\Queue\WorkerOptions;
-use Illuminate\Redis\RedisServiceProvider;
-use Illuminate\Routing\Route;
 use Illuminate\Session\Middleware\StartSession;
 use Illuminate\Session\Store;
 use Illuminate\Support\Carbon;
 use Illuminate\Support\Defer\DeferredCallbackCollection;
 use PHPUnit\Framework\Attributes\DataProvider;
 
-/**
- * Runs the same requests against Laravel's Redis drivers and ours, and compares the results. The
- * requests come from two hosts, which use different agents if COATCHECK_TEST_AGENT is set.
- */
-final class DifferentialTest extends LaravelTestCase
+/** Compares the cache, lock and session drivers with those for Redis. */
+final class DifferentialTest extends DifferentialTestCase
 {
-    private static ?ServerProcess $redisServer = null;
-
-    protected function setUp(): void
-    {
-        parent::setUp();
-        TestEnvironment::requirePhpExtensions('redis');
-        $socket = self::redisSocket();
-        self::$redisServer ??= new ServerProcess(
-            ['redis-server', '--port', '0', '--unixsocket', $socket, '--save', '', '--dir', dirname($socket)],
-        );
-        Daemon::eventually('redis-server listens', static fn () => @stream_socket_client("unix://$socket") !== false);
-    }
-
-    public static function tearDownAfterClass(): void
-    {
-        self::$redisServer = null;
-    }
-
     protected function tearDown(): void
     {
         Carbon::setTestNow();
@@ -734,88 +705,5 @@ final class DifferentialTest extends LaravelTestCase
         $failure = $child->wait(); // the worker kills itself
         self::assertTrue(is_a($failure, MaxAttemptsExceededException::class, true), $failure);
         return $failure;
-    }
-
-    /** @param \Closure(Application, Application): mixed $scenario */
-    private function assertSameAsRedis(\Closure $scenario): void
-    {
-        $results = [];
-        foreach (['redis', 'coatcheck'] as $driver) {
-            $results[] = self::normalize($scenario($this->createHost($driver, 0), $this->createHost($driver, 1)));
-        }
-        self::assertSame(...$results);
-    }
-
-    /** @param array<string, mixed> $overrides */
-    private function createHost(string $driver, int $number, array $overrides = []): Application
-    {
-        $connection = ['host' => self::redisSocket(), 'port' => 0];
-        $app = $this->createApplication([
-            'cache.default' => $driver,
-            'cache.stores.redis' => ['driver' => 'redis', 'lock_connection' => 'locks'],
-            'database.redis' => ['default' => $connection, 'locks' => $connection + ['database' => 1]],
-            'coatcheck.dsn' => $number === 0 ? Daemon::sharedSocket() : TestEnvironment::getOtherSocket(),
-            'session.driver' => $driver,
-            'session.block' => $driver === 'redis',
-        ]);
-        $app->make('config')->set($overrides);
-        $app->register(RedisServiceProvider::class);
-        if (str_starts_with(Application::VERSION, '10.')) {
-            $app->make('redis')->extend('phpredis', fn () => new Laravel10RedisConnector());
-        }
-        return $app;
-    }
-
-    /** Creates a host on which Redis does not lock sessions, and our driver throws instead of waiting. */
-    private function createUnblockedHost(string $driver, int $number, bool $isEncrypted = false): Application
-    {
-        $app = $this->createHost($driver, $number, [
-            'session.block' => false,
-            'session.encrypt' => $isEncrypted,
-            'coatcheck.session.lock_wait' => 0,
-            'coatcheck.session.lock_failure' => 'fail',
-        ]);
-        $app->instance('encrypter', new Encrypter(str_repeat('k', 16), 'AES-128-CBC'));
-        return $app;
-    }
-
-    private static function serve(Application $app, string $id, \Closure $action): mixed
-    {
-        return self::serveRoute($app, (new Route('POST', '/', []))->block(0, 60), $id, $action);
-    }
-
-    private static function serveUnblocked(Application $app, string $id, \Closure $action): mixed
-    {
-        return self::serveRoute($app, new Route('POST', '/', []), $id, $action);
-    }
-
-    /** Serves a request, resetting the session store as Octane does, and returns the action's result. */
-    private static function serveRoute(Application $app, Route $route, string $id, \Closure $action): mixed
-    {
-        $request = Request::create('/', 'POST', [], ['laravel_session' => $id]);
-        $request->setRouteResolver(static fn () => $route);
-        $app->instance('request', $request);
-        $app->make('session')->driver()->flush();
-        $app->make(StartSession::class)->handle($request, static function (Request $request) use ($action, &$result) {
-            $result = $action($request->session());
-            return new Response();
-        });
-        $app->terminate();
-        return $result;
-    }
-
-    /** The Redis store returns numbers as strings, whereas ours preserves their type. */
-    private static function normalize(mixed $result): mixed
-    {
-        return match (true) {
-            is_array($result) => array_map(self::normalize(...), $result),
-            is_int($result), is_float($result) => (string) $result,
-            default => $result,
-        };
-    }
-
-    private static function redisSocket(): string
-    {
-        return getenv('COATCHECK_TEST_DIR') . '/redis.sock';
     }
 }

@@ -24,20 +24,16 @@ final class ManagedSession
     /** The encodings of an empty $_SESSION: php, php_serialize, igbinary and msgpack. */
     private const EMPTY_SESSIONS = ['', 'a:0:{}', "\0\0\0\2\x14\0", "\x90"];
 
-    /** The result of open(); null until it succeeds. */
-    public ?SessionOpenResult $opened = null;
-
-    /** Whether this request's changes must be discarded. */
-    public bool $isReadonly = false;
-
-    /** The data as last read or written, which is the base of a three-way merge. */
-    public string $data = '';
+    private ?SessionOpenResult $opened = null;
+    private SessionLockState $lockState = SessionLockState::NotNeeded;
+    private bool $isReadonly = false;
+    private string $data = '';
 
     /** The locking mode that open() used. */
-    public string $locking = SessionOptions::UNLOCKED;
+    private string $locking = SessionOptions::UNLOCKED;
 
+    /** Valid while the lock is held. */
     private string $token = '';
-    private bool $mayBeLocked = false;
     private readonly int $pid;
     private int $fencingToken = 0;
 
@@ -64,6 +60,35 @@ final class ManagedSession
         $this->isSuccessor = RequestContext::$hasReadSession;
     }
 
+    /** Returns the result of the last open(), or null if that failed. */
+    public function opened(): ?SessionOpenResult
+    {
+        return $this->opened;
+    }
+
+    /** Returns the data as last read or written, which is the base of a three-way merge. */
+    public function data(): string
+    {
+        return $this->data;
+    }
+
+    public function lockState(): SessionLockState
+    {
+        return $this->lockState;
+    }
+
+    /** Reports whether this request's changes must be discarded. */
+    public function isReadonly(): bool
+    {
+        return $this->isReadonly;
+    }
+
+    /** Makes the session read-only until the next open(). */
+    public function markReadonly(): void
+    {
+        $this->isReadonly = true;
+    }
+
     /**
      * Reads the session, and acquires its lock if the locking mode requires it.
      *
@@ -76,23 +101,22 @@ final class ManagedSession
         $this->opened = null;
         $this->locking = $locking ?? $this->options->locking;
         // A holder must not wait for itself.
-        $isReadInTurn = $this->locking === SessionOptions::LOCK && !$this->mayBeLocked && RequestContext::isReadAndClose();
+        $isReadInTurn = $this->locking === SessionOptions::LOCK && !$this->mayBeLocked() && RequestContext::isReadAndClose();
         $wantsLock = ($this->locking === SessionOptions::LOCK && !$isReadInTurn)
             || ($this->locking === SessionOptions::LOCK_WRITERS && !RequestContext::isReadAndClose());
         if (!$wantsLock) {
             $this->release();
-            $this->token = '';
-        } elseif (!$this->mayBeLocked) {
+        } elseif (!$this->mayBeLocked()) {
             $this->token = Token::random();
         }
-        if (!$this->mayBeLocked) {
+        if (!$this->mayBeLocked()) {
             $this->copy = 0; // only its lock holder can read a copy again
         }
-        $this->mayBeLocked = $wantsLock;
+        $this->lockState = $wantsLock ? SessionLockState::Held : SessionLockState::NotNeeded;
         try {
             $opened = $this->client->openSession(
                 $this->id,
-                $this->token,
+                $wantsLock ? $this->token : '',
                 $this->options->leaseSeconds,
                 $this->options->waitSeconds,
                 $this->options->lockFailure,
@@ -102,12 +126,19 @@ final class ManagedSession
             );
         } catch (CoatcheckException $exception) {
             // If the lock may have been granted, release() must still release it.
-            $this->mayBeLocked = $wantsLock && ($exception instanceof OutcomeUnknownException
+            $mayBeGranted = $exception instanceof OutcomeUnknownException
                 || $exception::class === CoatcheckException::class
-                || ($exception instanceof ConnectionException && $exception->isOutcomeUnknown()));
+                || ($exception instanceof ConnectionException && $exception->isOutcomeUnknown());
+            if (!$mayBeGranted) {
+                $this->lockState = SessionLockState::NotNeeded;
+            }
             throw $exception;
         }
-        $this->mayBeLocked = $opened->isLocked;
+        $this->lockState = match (true) {
+            $opened->isLocked => SessionLockState::Held,
+            $wantsLock, $opened->hasTimedOut => SessionLockState::Denied,
+            default => SessionLockState::NotNeeded,
+        };
         $this->opened = $opened;
         $this->isReadonly = $this->lacksLock() && $this->options->lockFailure === 'readonly';
         $this->copy = $opened->copy;
@@ -142,23 +173,18 @@ final class ManagedSession
     }
 
     /**
-     * Makes the stored session the base of the next write, if that write may replace it. The fencing
-     * token stays the same, so a destroyed session still cannot be written.
-     *
-     * @param \Closure(string, string): bool $isReplaceable receives the base and the stored data
-     * @return bool whether the base has changed
+     * Stores the session without reading it. Other requests can then use it, so later writes are
+     * treated as if it had been opened in the given locking mode and saved.
      *
      * @throws CoatcheckException if the request fails
      */
-    public function rebase(\Closure $isReplaceable): bool
+    public function create(string $data, ?string $label, string $locking): void
     {
-        $stored = $this->client->openSession($this->id, prefix: $this->options->prefix);
-        if (!$stored->isFound || $stored->revision === $this->revision || !$isReplaceable($this->data, $stored->data)) {
-            return false;
+        $this->commit($data, $label);
+        $this->locking = $locking;
+        if ($locking === SessionOptions::LOCK || $locking === SessionOptions::LOCK_WRITERS) {
+            $this->lockState = SessionLockState::Released;
         }
-        $this->data = $stored->data;
-        $this->revision = $stored->revision;
-        return true;
     }
 
     /** Reports whether the session was read or written, so that a write has a base. */
@@ -170,7 +196,7 @@ final class ManagedSession
     /** Reports whether open() waited for the lock but continued without it. */
     public function lacksLock(): bool
     {
-        return $this->opened !== null && !$this->opened->isLocked && ($this->token !== '' || $this->opened->hasTimedOut);
+        return $this->lockState === SessionLockState::Denied;
     }
 
     /** True only if the daemon confirms that this process holds the lock. */
@@ -182,12 +208,6 @@ final class ManagedSession
         } catch (CoatcheckException) {
             return false;
         }
-    }
-
-    /** Reports whether this request acquired the lock and has since released it. */
-    public function isReleased(): bool
-    {
-        return $this->opened !== null && $this->opened->isLocked && !$this->mayBeLocked;
     }
 
     /** Returns the reason why this request must not write $data, or null if it may. */
@@ -238,8 +258,8 @@ final class ManagedSession
     /**
      * Like save(), but throws on every rejection and can retain the lock.
      *
-     * @param (\Closure(string, string): bool)|null $isExpendable receives the base and $data if there is
-     *     a concurrent write. A lock holder wins a conflict, so an expendable write releases the lock first
+     * @param (\Closure(string): ?array{data: string, label: ?string})|null $resolve receives the data of
+     *     a concurrent write. It returns what to store instead of $data, or null to let the daemon decide
      *
      * @throws CoatcheckException if the request fails
      */
@@ -248,7 +268,7 @@ final class ManagedSession
         ?string $label = null,
         bool $release = true,
         bool $isBookkeeping = false,
-        ?\Closure $isExpendable = null,
+        ?\Closure $resolve = null,
     ): void {
         $isTouch = $this->isUnchanged($data);
         $params = $this->commitParams($isTouch ? null : $data, $label, $release);
@@ -267,26 +287,20 @@ final class ManagedSession
         }
         $this->hasUnsavedId = false; // a failed write must not be followed by an empty one
         try {
-            $response = $this->client->call('session.commit', $params);
-            $hasConcurrentWrite = !$response['stored'] && !$isTouch;
-            if ($hasConcurrentWrite && $this->mayBeLocked && $isExpendable?->__invoke($this->data, $data)) {
-                $this->release();
-                $this->commit($data, $label, isBookkeeping: $isBookkeeping);
-                return;
-            }
-            if (!$response['stored']) {
-                $response = $this->client->call('session.commit', $params + $onDemand);
-            }
+            $this->revision = $this->sendCommit($params, $onDemand, $isTouch ? null : $resolve);
         } catch (RefusedException $rejection) {
-            $this->mayBeLocked = $this->mayBeLocked && !$release;
+            if ($release) {
+                $this->endHold(SessionLockState::Lost);
+            }
             throw $rejection;
         } catch (ProtocolException $exception) {
-            $this->mayBeLocked = false; // the connection was closed, which releases the lock
+            $this->endHold(SessionLockState::Lost); // the connection was closed
             throw $exception;
         }
-        $this->mayBeLocked = $this->mayBeLocked && !$release;
+        if ($release) {
+            $this->endHold(SessionLockState::Released);
+        }
         $this->data = $data;
-        $this->revision = $response['revision'];
     }
 
     /** Ensures that a missing session will exist even if PHP closes it without a write. */
@@ -329,10 +343,10 @@ final class ManagedSession
         try {
             $this->client->destroySession($this->id, $this->usableToken(), $this->options->prefix, $this->copy);
         } catch (ProtocolException $exception) {
-            $this->mayBeLocked = false; // the connection was closed, which releases the lock
+            $this->endHold(SessionLockState::Lost); // the connection was closed
             throw $exception;
         }
-        $this->mayBeLocked = $this->mayBeLocked && !$this->isOwnedByProcess();
+        $this->endHold(SessionLockState::Released);
     }
 
     /**
@@ -347,12 +361,67 @@ final class ManagedSession
         if ($token === '') {
             return null;
         }
-        $this->mayBeLocked = false;
+        $this->lockState = SessionLockState::Released;
         try {
             $this->client->releaseSession($this->id, $token, $this->options->prefix, $this->copy);
             return null;
         } catch (CoatcheckException $exception) {
             return $exception;
+        }
+    }
+
+    /**
+     * @param array<string, mixed> $params
+     * @param array<string, mixed> $onDemand the parameters that are sent only if the daemon needs them
+     * @return int the revision that the next write is based on
+     */
+    private function sendCommit(array $params, array $onDemand, ?\Closure $resolve): int
+    {
+        $resolution = [];
+        do {
+            $conflict = null;
+            try {
+                $response = $this->client->call('session.commit', $resolution + $params);
+                if ($response['stored']) {
+                    // The caller has not seen the concurrent write, so its next write must be resolved too.
+                    return $resolution === [] ? $response['revision'] : $this->revision;
+                }
+            } catch (RefusedException $rejection) {
+                $conflict = $rejection->getReason() === 'conflict' ? $rejection : throw $rejection;
+            }
+            $resolution = $resolve === null ? null : $this->fetchResolution($resolve);
+        } while ($resolution !== null);
+        if ($conflict !== null) {
+            throw $conflict;
+        }
+        return $this->client->call('session.commit', $params + $onDemand)['revision'];
+    }
+
+    /**
+     * The fencing token stays the same, so a destroyed session still cannot be written.
+     *
+     * @return array<string, mixed>|null the parameters of a commit that replaces the stored revision
+     */
+    private function fetchResolution(\Closure $resolve): ?array
+    {
+        if ($this->copy !== 0) {
+            return null; // only its lock holder can read a copy
+        }
+        $stored = $this->client->openSession($this->id, prefix: $this->options->prefix);
+        $resolution = $stored->isFound ? $resolve($stored->data) : null;
+        return $resolution === null ? null : $resolution + ['revision' => $stored->revision];
+    }
+
+    private function mayBeLocked(): bool
+    {
+        return $this->lockState === SessionLockState::Held;
+    }
+
+    /** Records that the daemon has released the lock, if this process held it. */
+    private function endHold(SessionLockState $outcome): void
+    {
+        if ($this->usableToken() !== '') {
+            $this->lockState = $outcome;
         }
     }
 
@@ -379,6 +448,6 @@ final class ManagedSession
 
     private function usableToken(): string
     {
-        return $this->mayBeLocked && $this->isOwnedByProcess() ? $this->token : '';
+        return $this->mayBeLocked() && $this->isOwnedByProcess() ? $this->token : '';
     }
 }

@@ -45,7 +45,7 @@ final class SessionHistory
             if ($this->options->locking === SessionOptions::UNLOCKED) {
                 return $session->open();
             }
-            $opened = $session->reopen(SessionOptions::MERGE);
+            $opened = $session->open(SessionOptions::MERGE);
             // The next write may come from a connection that read the session before a logout.
             $session->discardFencingToken();
             return $opened;
@@ -85,6 +85,6 @@ final class SessionHistory
 
     private static function estimateBytes(ManagedSession $session): int
     {
-        return strlen($session->data) + self::OVERHEAD_BYTES;
+        return strlen($session->data()) + self::OVERHEAD_BYTES;
     }
 }

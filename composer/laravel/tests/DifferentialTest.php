@@ -9,6 +9,7 @@ use Coatcheck\Client\Tests\Support\ChildProcess;
 use Coatcheck\Client\Tests\Support\SpyTransport;
 use Coatcheck\Laravel\Cache\CoatcheckRepository;
 use Coatcheck\Laravel\Cache\CoatcheckStore;
+use Coatcheck\Laravel\Session\Payload;
 use Coatcheck\Laravel\Tests\Support\DifferentialTestCase;
 use Coatcheck\Laravel\Tests\Support\Queue;
 use Coatcheck\Laravel\Tests\Support\TimedJob;
@@ -393,12 +394,13 @@ final class DifferentialTest extends DifferentialTestCase
                 self::assertSame(['progress' => $result], self::serveUnblocked($page, $id, $read), "$driver, $name");
             }
         }
-        self::assertSame([], $this->log->lines);
+        self::assertCount(2, preg_grep('/^warning: .*Timed out waiting/', $this->log->lines));
+        self::assertCount(2, $this->log->lines);
     }
 
     /** @dataProvider provideEncryption */
     #[DataProvider('provideEncryption')]
-    public function testLockHolderThatChangesDataWinsOverWriteAfterEarlySave(bool $isEncrypted): void
+    public function testLockHolderThatChangesDataWinsOverLateWriteThatTimedOut(bool $isEncrypted): void
     {
         foreach (['redis', 'coatcheck'] as $driver) {
             $action = $this->createUnblockedHost($driver, 0, $isEncrypted);
@@ -430,10 +432,11 @@ final class DifferentialTest extends DifferentialTestCase
         ];
         $action = $this->createUnblockedHost('coatcheck', 0, $isEncrypted);
         $page = $this->createUnblockedHost('coatcheck', 1, $isEncrypted);
+        $payload = new Payload(encrypter: $isEncrypted ? $page->make('encrypter') : null);
         foreach ($changes as $name => $change) {
             $id = bin2hex(random_bytes(20));
-            $readStored = fn () => $this->client()->openSession($id, prefix: $this->prefix)->data;
-            $newer = self::serveUnblocked($action, $id, static function (Store $session) use ($page, $id, $change, $readStored): string {
+            $readStored = fn () => $payload->decode($this->client()->openSession($id, prefix: $this->prefix)->data);
+            $newer = self::serveUnblocked($action, $id, static function (Store $session) use ($page, $id, $change, $readStored): array {
                 $session->put('cart', ['n' => 1, '_previous' => ['url' => '/a']]);
                 $session->flash('status', 'started');
                 $session->save();
@@ -441,9 +444,9 @@ final class DifferentialTest extends DifferentialTestCase
                 $session->put('result', 42);
                 return $readStored();
             });
-            self::assertSame($newer, $readStored(), $name);
+            self::assertSame($name === 'logout' ? [] : $newer + ['result' => 42], $readStored(), $name);
         }
-        self::assertCount(count($changes), $this->log->lines);
+        self::assertCount(1, $this->log->lines);
     }
 
     public function testServerDoesNotLockAfterARequestHasTerminated(): void

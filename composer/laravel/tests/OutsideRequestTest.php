@@ -5,6 +5,9 @@ declare(strict_types=1);
 namespace Coatcheck\Laravel\Tests;
 
 use Coatcheck\Client\SessionHandle;
+use Coatcheck\Client\Tests\Support\Daemon;
+use Coatcheck\Client\Tests\Support\Thrown;
+use Coatcheck\Exception as CoatcheckException;
 use Coatcheck\Laravel\Tests\Support\CustomStartSession;
 use Coatcheck\Laravel\Tests\Support\LaravelTestCase;
 use Illuminate\Container\Container;
@@ -13,6 +16,7 @@ use Illuminate\Foundation\Bootstrap\SetRequestForConsole;
 use Illuminate\Foundation\Http\Kernel;
 use Illuminate\Http\Request;
 use Illuminate\Http\Response;
+use Illuminate\Routing\Route;
 use Illuminate\Session\Middleware\StartSession;
 use Illuminate\Session\Store;
 use PHPUnit\Framework\Attributes\DataProvider;
@@ -36,10 +40,9 @@ final class OutsideRequestTest extends LaravelTestCase
         $session = $this->startSession($this->createConsoleApplication());
         self::assertFalse($this->isLocked());
         $this->visit($this->id, static fn (Store $session) => $session->put('n', 2));
-        $session->put('n', 'stale');
+        $session->put('online', true);
         $session->save();
-        self::assertSame('conflict', $session->getHandler()->lastError());
-        self::assertSame(2, $this->startSession($this->createConsoleApplication())->get('n'));
+        self::assertSame(['n' => 2, 'online' => true], $this->startSession($this->createConsoleApplication())->only(['n', 'online']));
     }
 
     public function testWriteDoesNotUndoLogout(): void
@@ -115,6 +118,19 @@ final class OutsideRequestTest extends LaravelTestCase
         $session->start();
         $session->save();
         self::assertTrue($this->client()->sessionExists($session->getId(), $this->prefix), 'new ID');
+    }
+
+    public function testSaveAfterFailedRereadOnAReadOnlyRouteDoesNothing(): void
+    {
+        $daemon = new Daemon();
+        $app = $this->createConsoleApplication(['coatcheck.dsn' => $daemon->socket]);
+        $session = $this->startSession($app);
+        $session->save();
+        $app->make('request')->setRouteResolver(static fn () => (new Route('GET', '/', []))->readOnlySession());
+        $session->start();
+        $daemon->kill();
+        Thrown::by($session->start(...), CoatcheckException::class);
+        self::assertTrue($session->getHandler()->write($this->id, 'discarded'));
     }
 
     public function testLastWriteWinsIfLockingIsOff(): void

@@ -50,6 +50,9 @@ final class PayloadTest extends TestCase
             self::assertSame($want, (new Payload($serialization))->compare(...$plaintexts), $serialization);
             $ciphertexts = array_map($encrypter->encrypt(...), $plaintexts);
             self::assertSame($want, (new Payload($serialization, $encrypter))->compare(...$ciphertexts), "encrypted $serialization");
+            foreach ([$changed, self::STORED] as $attributes) { // the store's differ if the handler is called directly
+                self::assertSame($want, (new Payload($serialization, $encrypter))->compare(...$ciphertexts, attributes: $attributes));
+            }
         }
     }
 
@@ -65,6 +68,21 @@ final class PayloadTest extends TestCase
         foreach (['php' => serialize(...), 'json' => json_encode(...)] as $serialization => $encode) {
             $isOnlyNavigation = (new Payload($serialization))->isOnlyNavigation($encode(self::STORED), $encode($changed));
             self::assertSame($difference !== Difference::Data, $isOnlyNavigation, $serialization);
+        }
+    }
+
+    public function testLateWriteMergesEveryFormat(): void
+    {
+        $objects = ['list' => new \ArrayObject([1]), 'at' => new \DateTimeImmutable('2001-01-01')];
+        $flash = ['_flash' => ['old' => [], 'new' => []]];
+        $versions = [['a' => 1, 'b' => 1], ['b' => 1, 'ours' => 1], ['a' => 1, 'b' => 2] + $objects];
+        foreach (['php' => serialize(...), 'json' => json_encode(...)] as $serialization => $encode) {
+            foreach ([null, new Encrypter(str_repeat('k', 16), 'AES-128-CBC')] as $encrypter) {
+                $pack = static fn (array $keys) => $encrypter?->encrypt($encode($flash + $keys)) ?? $encode($flash + $keys);
+                $payload = new Payload($serialization, $encrypter);
+                $merged = $payload->resolveConflict(...array_map($pack, $versions), isLateWrite: true);
+                self::assertEquals($payload->decode($pack(['b' => 2, 'ours' => 1] + $objects)), $payload->decode($merged));
+            }
         }
     }
 

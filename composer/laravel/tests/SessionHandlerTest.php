@@ -91,14 +91,13 @@ final class SessionHandlerTest extends SessionHandlerContract
         self::assertSame('concurrent write', $this->readStoredData());
     }
 
-    public function testLateSaveDoesNotOverwriteOtherRequests(): void
+    public function testLateSaveOfOpaqueDataDoesNotOverwriteOtherRequests(): void
     {
         $handler = $this->createLockHolder();
         $handler->write($this->id, 'early');
         $handler->endRequest();
         self::assertTrue($handler->write($this->id, 'late'), 'no other request has intervened');
         $other = $this->createLockHolder();
-        self::assertTrue($handler->write($this->id, 'while it is held'), 'the holder has changed nothing yet');
         $other->write($this->id, 'concurrent write');
         $handler->endRequest();
         self::assertFalse($handler->write($this->id, 'stale'));

@@ -98,20 +98,19 @@ final class StartSessionTest extends LaravelTestCase
         $this->serve($id, static fn (Store $session) => self::assertSame(3, $session->get('n')));
     }
 
-    public function testTerminatingCallbackCannotOverwriteNextRequest(): void
+    public function testTerminatingCallbackKeepsTheChangesOfTheNextRequest(): void
     {
         $id = $this->serve(null, static fn (Store $session) => $session->put('n', 1));
         $app = $this->createApplication();
         $app->terminating(function () use ($app, $id): void {
             $this->serve($id, static fn (Store $session) => $session->put('n', 3));
             $session = $app->make('session')->driver();
-            $session->put('n', 'stale');
+            $session->put('late', 1);
             $session->save();
         });
         $this->handle($app, $this->request($id), static fn (Store $session) => $session->put('n', 2));
         $app->terminate();
-        self::assertStringContainsString('"reason":"conflict"', $this->log->lines[0]);
-        $this->serve($id, static fn (Store $session) => self::assertSame(3, $session->get('n')));
+        $this->serve($id, static fn (Store $session) => self::assertSame(['n' => 3, 'late' => 1], $session->only(['n', 'late'])));
     }
 
     public function testReadOnlyRouteNeitherWaitsNorSaves(): void

@@ -141,7 +141,7 @@ final class Handler implements
             return $this->write($id, $data);
         }
         // In a forked child, the parent process extends the lifetime.
-        return !$this->session->isOwnedByProcess() || $this->write($id, $this->session->data);
+        return !$this->session->isOwnedByProcess() || $this->write($id, $this->session->data());
     }
 
     public function destroy(string $id): bool
@@ -205,7 +205,7 @@ final class Handler implements
      */
     public function info(): ?array
     {
-        $opened = $this->session?->opened;
+        $opened = $this->session?->opened();
         return $opened === null ? null : ['locked' => $this->session->confirmLock()];
     }
 

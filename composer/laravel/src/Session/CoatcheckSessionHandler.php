@@ -9,6 +9,7 @@ use Coatcheck\Client\ClientInterface;
 use Coatcheck\Client\ManagedSession;
 use Coatcheck\Client\SessionHandle;
 use Coatcheck\Client\SessionHistory;
+use Coatcheck\Client\SessionLockState;
 use Coatcheck\Client\SessionOptions;
 use Coatcheck\Client\UserSessions;
 use Coatcheck\Exception as CoatcheckException;
@@ -32,8 +33,8 @@ use Symfony\Component\HttpFoundation\Response;
  * - A failed read throws; it never yields an empty session.
  * - A write is rejected and logged if the session was destroyed or acquired by another request
  *   since it was read. The response is still sent.
- * - A write without the lock, after an earlier save or outside an HTTP request, is rejected and
- *   logged if it conflicts with a change that another request has made since.
+ * - A late write, after an earlier save or outside an HTTP request, stores only the top-level keys
+ *   that it has changed; see Payload::resolveConflict().
  * - The lock is released as soon as the process exits.
  * - Data is tracked by ID and never moves between IDs, so a worker can reuse the handler.
  */
@@ -106,21 +107,30 @@ final class CoatcheckSessionHandler implements \SessionHandlerInterface, Existen
     }
 
     /**
+     * @param string|null $id may be missing, because applications take it from a user's record
+     *
      * @throws BusyException if the lock wait times out and lock_failure is "fail"
      * @throws CoatcheckException if the request fails
      */
-    public function read(string $id): string
+    public function read(?string $id): string
     {
+        if ($id === null || $id === '') {
+            return '';
+        }
         if ($this->hasRequestEnded) {
             $this->sessions = [];
             $this->hasRequestEnded = false;
             $this->isStale = [];
             $this->lastError = null;
         }
-        if ($this->request->isAbsent()) {
-            return $this->readOutsideRequest($id);
-        }
         $isReadOnly = $this->request->isReadOnly();
+        if ($this->request->isAbsent()) {
+            // A read-only route's session stays read-only when a streamed response starts it again.
+            return $this->readOutsideRequest($id, $isReadOnly);
+        }
+        if (!isset($this->sessions[$id]) && $this->request->isOtherVisitor($id, $this)) {
+            return $this->readOutsideRequest($id, false);
+        }
         $session = $this->sessions[$id] ?? null;
         if ($session === null || !$session->isOwnedByProcess()) {
             $session = $this->createSession($id);
@@ -132,13 +142,11 @@ final class CoatcheckSessionHandler implements \SessionHandlerInterface, Existen
             default => null,
         });
         if ($session->lacksLock()) {
-            $this->log->warning(
-                'coatcheck: Timed out waiting for the session lock; continuing '
-                    . ($session->isReadonly ? 'in read-only mode' : 'without the lock'),
-                ['session' => SessionHandle::of($id), 'waited_s' => $opened->waitedSeconds, 'holder' => $opened->holder],
-            );
+            $this->logLockTimeout($session, $session->isReadonly() ? 'in read-only mode' : 'without the lock');
         }
-        $session->isReadonly = $session->isReadonly || $isReadOnly;
+        if ($isReadOnly) {
+            $session->markReadonly();
+        }
         $this->isStale[$id] = $opened->copy !== 0 || ($opened->waitedSeconds > 0 && $this->replacedIds->contains($id));
         return $opened->data;
     }
@@ -157,7 +165,7 @@ final class CoatcheckSessionHandler implements \SessionHandlerInterface, Existen
                 : $session->hasBase() && $session->isOwnedByProcess() && $this->commit($session, $data);
         }
         $session = $this->sessions[$id];
-        if ($session?->opened === null || !$session->isOwnedByProcess()) {
+        if ($session?->opened() === null || !$session->isOwnedByProcess()) {
             return false; // destroyed, never read successfully, or inherited through fork()
         }
         $isSaved = $this->commit($session, $data);
@@ -166,8 +174,11 @@ final class CoatcheckSessionHandler implements \SessionHandlerInterface, Existen
     }
 
     /** @throws CoatcheckException if the request fails */
-    public function destroy(string $id): bool
+    public function destroy(?string $id): bool
     {
+        if ($id === null || $id === '') {
+            return true;
+        }
         $session = $this->sessions[$id] ?? $this->history->find($id) ?? $this->createSession($id);
         $session->destroy();
         if (!array_key_exists($id, $this->sessions) && $this->request->isAbsent()) {
@@ -257,54 +268,93 @@ final class CoatcheckSessionHandler implements \SessionHandlerInterface, Existen
         $this->endRequest();
     }
 
-    private function readOutsideRequest(string $id): string
+    private function readOutsideRequest(string $id, bool $isReadOnly): string
     {
         $session = $this->sessions[$id] ?? $this->history->find($id);
         unset($this->sessions[$id]);
-        // A read-only route's session stays read-only when a streamed response starts it again.
-        $isReadOnly = $this->request->isReadOnly();
         $session = $session?->isOwnedByProcess() ? $session : $this->createSession($id);
         $opened = $this->history->read($session);
-        $session->isReadonly = $isReadOnly;
+        if ($isReadOnly) {
+            $session->markReadonly();
+        }
         return $opened->data;
     }
 
     /** @return bool false if changes were rejected */
     private function commit(ManagedSession $session, string $data): bool
     {
-        $label = $this->findLabel($session->id);
-        if ($session->isReadonly) {
-            if (!$session->opened->isFound) {
-                return true;
-            }
-            // Discarded changes must not affect the label.
-            $label = $this->payload->equalsExceptBookkeeping($data, $session->data) ? $label : null;
+        if ($session->isReadonly() && !$session->opened()?->isFound) {
+            return true;
         }
-        $difference = $session->isReadonly ? Difference::None : $this->payload->compare($data, $session->data);
+        $discardsChanges = $session->isReadonly() && !$this->payload->equalsExceptBookkeeping($data, $session->data());
+        $attributes = $discardsChanges ? null : $this->findAttributes($session);
+        $difference = $session->isReadonly() ? Difference::None : $this->payload->compare($data, $session->data(), $attributes);
         if ($difference === Difference::None) {
-            $data = $session->data; // only extends the lifetime
+            $data = $session->data(); // only extends the lifetime
         }
-        // A page view loses every conflict. The daemon cannot recognize one, because it cannot see into
-        // an encrypted session and does not know which keys were flashed.
-        $isPageView = $this->payload->isOnlyNavigation(...);
+        $lock = $this->lockForLateWrite($session, $data);
         try {
-            $session->commit($data, $label, isBookkeeping: $difference === Difference::Navigation, isExpendable: $isPageView);
+            $session->commit(
+                $data,
+                $this->findLabel($data, $attributes),
+                isBookkeeping: $difference === Difference::Navigation,
+                resolve: function (string $stored) use ($session, $data): ?array {
+                    $resolved = $this->payload->resolveConflict($session->data(), $data, $stored, $this->isLateWrite($session));
+                    return $resolved === null ? null : ['data' => $resolved, 'label' => $this->findLabel($resolved)];
+                },
+            );
         } catch (RefusedException $e) {
-            if ($e->getReason() === 'conflict' && $session->rebase($isPageView)) {
-                return $this->commit($session, $data);
-            }
-            if ($e->getReason() === 'conflict' && $isPageView($session->data, $data)) {
-                return true;
-            }
-            if ($e->getReason() === 'destroyed' && $this->history->find($session->id) !== $session) {
+            if ($e->getReason() === 'destroyed' && !$this->isOutsideRequest($session)) {
                 $this->isStale[$session->id] = true;
             }
-            if ($e->getReason() === 'full' || !$this->payload->equalsExceptBookkeeping($data, $session->data)) {
+            if ($e->getReason() === 'full' || !$this->payload->equalsExceptBookkeeping($data, $session->data())) {
                 $this->reportRejectedWrite($session->id, $e);
                 return false;
             }
+        } finally {
+            $lock?->release();
         }
         return true;
+    }
+
+    private function isOutsideRequest(ManagedSession $session): bool
+    {
+        return $this->history->find($session->id) === $session;
+    }
+
+    /** False in merge mode, after a lock timeout and after a rejected write. */
+    private function isLateWrite(ManagedSession $session): bool
+    {
+        return $this->isOutsideRequest($session)
+            ? $this->options->locking !== SessionOptions::MERGE
+            : $session->lockState() === SessionLockState::Released;
+    }
+
+    /**
+     * Waits for the request that holds the lock, which would erase a late write. The lock only keeps
+     * others out: the write retains its own fencing token, which predates any logout since the read.
+     *
+     * @return ManagedSession|null what to release after the write
+     */
+    private function lockForLateWrite(ManagedSession $session, string $data): ?ManagedSession
+    {
+        $mayWait = $session->lockState() === SessionLockState::Released && !$this->request->isAbsent();
+        if (!$mayWait || $session->isUnchanged($data) || $this->payload->isOnlyNavigation($session->data(), $data)) {
+            return null;
+        }
+        $lock = $this->createSession($session->id);
+        try {
+            $isLocked = $lock->open()->isLocked;
+        } catch (BusyException) {
+            $isLocked = false; // the request has done its work, so failing would only lose the result
+        } catch (\Throwable $e) {
+            $lock->release(); // it may have been granted
+            throw $e;
+        }
+        if (!$isLocked) {
+            $this->logLockTimeout($lock, 'without the lock');
+        }
+        return $lock;
     }
 
     /**
@@ -323,30 +373,40 @@ final class CoatcheckSessionHandler implements \SessionHandlerInterface, Existen
             return false;
         }
         $session = $this->createSession($id);
-        $session->commit($data, $this->findLabel($id));
+        $locking = $this->request->usesMergeMode() ? SessionOptions::MERGE : $this->options->locking;
+        $session->create($data, $this->findLabel($data, $this->findAttributes($session)), $locking);
         $this->expectsNewId = false;
         if ($isNewId && $this->request->isAbsent()) {
             $this->history->remember($session);
         }
-        // Other requests can now use the ID, so later writes must check for conflicts.
-        $session->locking = $this->options->locking;
         $this->created = $session;
         $this->releasePredecessors();
         return true;
     }
 
-    /** @return string|null null, which keeps the stored label, unless $id is the current session */
-    private function findLabel(string $id): ?string
+    /** @return array<mixed>|null the attributes that are being saved, if they are known without decoding */
+    private function findAttributes(ManagedSession $session): ?array
     {
         $store = $this->request->session();
-        return $store?->getId() === $id ? $this->labeler->find($store->all()) : null;
+        $isSavedByStore = $store?->getId() === $session->id && !$this->isOutsideRequest($session);
+        return $isSavedByStore ? $store->all() : null;
+    }
+
+    /**
+     * @param array<mixed>|null $attributes those of $data, if they are known
+     * @return string|null null keeps the stored label
+     */
+    private function findLabel(string $data, ?array $attributes = null): ?string
+    {
+        $attributes ??= $this->payload->decode($data);
+        return $attributes === null ? null : $this->labeler->find($attributes);
     }
 
     /** Unlocks the IDs that migrate(false) has replaced, and lets their waiters know. */
     private function releasePredecessors(): void
     {
         foreach ($this->predecessors as $session) {
-            if (!$session->opened?->isLocked || $session->isReleased()) {
+            if ($session->lockState() !== SessionLockState::Held) {
                 continue;
             }
             try {
@@ -358,6 +418,15 @@ final class CoatcheckSessionHandler implements \SessionHandlerInterface, Existen
             $session->release();
         }
         $this->predecessors = [];
+    }
+
+    private function logLockTimeout(ManagedSession $session, string $consequence): void
+    {
+        $this->log->warning("coatcheck: Timed out waiting for the session lock; continuing $consequence", [
+            'session' => SessionHandle::of($session->id),
+            'waited_s' => $session->opened()?->waitedSeconds,
+            'holder' => $session->opened()?->holder,
+        ]);
     }
 
     private function reportRejectedWrite(string $id, RefusedException $e): void

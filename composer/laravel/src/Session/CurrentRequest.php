@@ -48,6 +48,20 @@ final class CurrentRequest
         return $this->matches(self::MERGE, $this->mergePaths);
     }
 
+    /**
+     * Reports whether a session is known not to be this request's: $handler serves a store with another
+     * ID, and the browser has not sent this one for a second store.
+     */
+    public function isOtherVisitor(#[\SensitiveParameter] string $id, \SessionHandlerInterface $handler): bool
+    {
+        $request = $this->request();
+        if ($request === null || in_array($id, $request->cookies->all(), true)) {
+            return false;
+        }
+        $store = $this->session();
+        return $store?->getHandler() === $handler && $store->getId() !== $id;
+    }
+
     /** @param list<string> $paths */
     private function matches(string $action, array $paths): bool
     {

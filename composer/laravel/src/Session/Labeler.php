@@ -35,15 +35,16 @@ final class Labeler
 
     /**
      * @param array<mixed> $attributes
-     * @return string empty if nobody is logged in
+     * @return string|null empty if nobody is logged in; null if the ID was decoded without its class
      */
-    public function find(array $attributes): string
+    public function find(array $attributes): ?string
     {
         if ($this->labelKey !== null) {
             return SessionLabel::find($attributes, $this->labelKey);
         }
         // The key ends with the SHA-1 of the guard's class, which may be a subclass of SessionGuard.
         $keys = preg_grep('/^login_' . preg_quote($this->guard, '/') . '_[0-9a-f]{40}$/D', array_keys($attributes));
-        return $keys === [] ? '' : self::formatId($attributes[reset($keys)]);
+        $userId = $keys === [] ? null : $attributes[reset($keys)];
+        return $userId instanceof \__PHP_Incomplete_Class ? null : self::formatId($userId);
     }
 }

@@ -9,7 +9,7 @@ use Illuminate\Contracts\Encryption\Encrypter;
 use Illuminate\Support\Arr;
 
 /**
- * Decodes and compares Laravel session payloads.
+ * Decodes, compares and merges Laravel session payloads.
  *
  * @internal
  */
@@ -41,12 +41,20 @@ final class Payload
         };
     }
 
-    /** Runs on every write, so it does not decode the payloads. */
-    public function compare(string $a, string $b): Difference
+    /**
+     * Runs on every write, so it does not decode the payloads.
+     *
+     * @param array<mixed>|null $attributes those of $a, which are faster to encode than $a is to decrypt
+     */
+    public function compare(string $a, string $b, ?array $attributes = null): Difference
     {
         // Encryption is randomized, so only plaintexts can be compared.
-        $a = $this->decrypt($a);
         $b = $this->decrypt($b);
+        // Laravel 8 ignores session.serialization.
+        $hasConfiguredFormat = str_starts_with($b, $this->serialization === 'json' ? '{' : 'a:');
+        $encoded = $this->encrypter !== null && $attributes !== null && $hasConfiguredFormat ? $this->encode($attributes) : null;
+        // An application can write through the handler, so only $a itself proves that nothing has changed.
+        $a = $encoded === null || $encoded === $b ? $this->decrypt($a) : $encoded;
         return match (true) {
             $a === $b => Difference::None,
             $this->omitNavigation($a) === $this->omitNavigation($b) => Difference::Navigation,
@@ -65,29 +73,105 @@ final class Payload
      */
     public function isOnlyNavigation(string $base, string $later): bool
     {
-        $before = $this->decodeLosslessly($base);
-        $after = $this->decodeLosslessly($later);
-        if ($before === null || $after === null) {
-            return false;
+        $before = $this->decode($base);
+        $after = $this->decode($later);
+        return $before !== null && $after !== null && self::isPageView($before, $after);
+    }
+
+    /**
+     * Decides what to store if one request has changed $base to $incoming, and another to $stored.
+     *
+     * A late write stores the keys that it has changed. Otherwise a page view gives way to the other
+     * write, and nothing is combined: that could pair one user's name with another's verification.
+     *
+     * @return string|null null leaves the conflict to the daemon, which merges only declared keys
+     */
+    public function resolveConflict(string $base, string $incoming, string $stored, bool $isLateWrite): ?string
+    {
+        [$before, $ours, $theirs] = array_map($this->decode(...), [$base, $incoming, $stored]);
+        $result = match (true) {
+            $before === null, $ours === null, $theirs === null => null,
+            $isLateWrite => self::applyChanges($before, $ours, $theirs),
+            self::isPageView($before, $ours) => $theirs,
+            self::isPageView($before, $theirs) => $ours,
+            default => null,
+        };
+        if ($result === null) {
+            return null;
         }
+        $lastToNavigate = Arr::get($ours, '_previous') === Arr::get($before, '_previous') ? $theirs : $ours;
+        $plaintext = $this->encode(array_replace($result, Arr::only($lastToNavigate, '_previous')));
+        return $this->encrypter?->encrypt($plaintext) ?? $plaintext;
+    }
+
+    /**
+     * Instantiates the application's classes only if the data would not survive otherwise, because
+     * their __wakeup() and __destruct() methods can have side effects.
+     *
+     * @return array<mixed>|null the attributes, or null if $data is not a Laravel session
+     */
+    public function decode(string $data): ?array
+    {
+        $plaintext = $this->decrypt($data);
+        if ($plaintext === '') {
+            return [];
+        }
+        if ($this->serialization === 'json') {
+            $attributes = json_decode($plaintext, true);
+        } else {
+            $withoutClasses = @unserialize($plaintext, ['allowed_classes' => false]);
+            $attributes = serialize($withoutClasses) === $plaintext ? $withoutClasses : self::unserializeObjects($plaintext);
+        }
+        return is_array($attributes) ? $attributes : null;
+    }
+
+    /** @return mixed null if a Serializable object has lost its contents, because its class is missing */
+    private static function unserializeObjects(string $plaintext): mixed
+    {
+        $value = @unserialize($plaintext);
+        return substr_count(serialize($value), ';C:') === substr_count($plaintext, ';C:') ? $value : null;
+    }
+
+    /**
+     * Applies to $target the top-level keys in which $after differs from $before. The flash data of
+     * both lasts for one more request.
+     */
+    private static function applyChanges(array $before, array $after, array $target): array
+    {
+        $before = self::omitAgedFlashData($before, $after); // the target may have flashed a key anew
+        $result = array_diff_key($target, array_diff_key($before, $after));
+        foreach ($after as $key => $value) {
+            if (!array_key_exists($key, $before) || serialize($before[$key]) !== serialize($value)) {
+                $result[$key] = $value;
+            }
+        }
+        $flashedKeys = Arr::get($after, '_flash.old', []);
+        foreach ($flashedKeys as $key) {
+            $isReflashed = Arr::has($after, $key) && !Arr::has($result, $key);
+            if ($isReflashed) {
+                Arr::set($result, $key, Arr::get($after, $key));
+            }
+        }
+        $result['_flash']['old'] = array_values(array_unique([...Arr::get($target, '_flash.old', []), ...$flashedKeys]));
+        return $result;
+    }
+
+    private static function isPageView(array $before, array $after): bool
+    {
+        $before = self::omitAgedFlashData($before, $after);
+        unset($before['_previous'], $before['_flash'], $after['_previous'], $after['_flash']);
+        return serialize($before) === serialize($after);
+    }
+
+    /** Returns $before without the flashed values that $after no longer has. */
+    private static function omitAgedFlashData(array $before, array $after): array
+    {
         foreach ([...Arr::get($before, '_flash.old', []), ...Arr::get($before, '_flash.new', [])] as $key) {
             if (!Arr::has($after, $key)) {
                 Arr::forget($before, $key);
             }
         }
-        unset($before['_previous'], $before['_flash'], $after['_previous'], $after['_flash']);
-        return serialize($before) === serialize($after);
-    }
-
-    /** @return array<mixed>|null null if the attributes cannot stand for the payload in a comparison */
-    private function decodeLosslessly(string $data): ?array
-    {
-        $plaintext = $this->decrypt($data);
-        $attributes = $this->decode($plaintext);
-        // Without its class, a Serializable object ("C:") loses its contents. Others, such as an
-        // ArrayObject, keep theirs even if they are serialized differently.
-        $mayHaveSerializable = $this->serialization !== 'json' && str_contains($plaintext, ';C:');
-        return $mayHaveSerializable && serialize($attributes) !== $plaintext ? null : $attributes;
+        return $before;
     }
 
     /**
@@ -103,18 +187,14 @@ final class Payload
 
     private function omitBookkeeping(string $data): string
     {
-        $data = $this->decrypt($data);
-        $attributes = $data === '' ? [] : $this->decode($data);
-        return $attributes === null ? $data : serialize(array_diff_key($attributes, array_flip(self::BOOKKEEPING_KEYS)));
+        $attributes = $this->decode($data);
+        return $attributes === null ? $this->decrypt($data) : serialize(array_diff_key($attributes, array_flip(self::BOOKKEEPING_KEYS)));
     }
 
-    /** @return array<mixed>|null */
-    private function decode(string $plaintext): ?array
+    /** @param array<mixed> $attributes */
+    private function encode(array $attributes): string
     {
-        $attributes = $this->serialization === 'json'
-            ? json_decode($plaintext, true)
-            : @unserialize($plaintext, ['allowed_classes' => false]);
-        return is_array($attributes) ? $attributes : null;
+        return $this->serialization === 'json' ? (string) json_encode($attributes) : serialize($attributes);
     }
 
     private function decrypt(string $data): string

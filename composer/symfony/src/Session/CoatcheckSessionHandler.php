@@ -137,7 +137,7 @@ final class CoatcheckSessionHandler extends AbstractSessionHandler
             $e = ExceptionFactory::create(RefusedException::class, $denial, ['reason' => 'readonly']);
             return $this->handleRejectedWrite($session, $data, $e);
         }
-        if ($session?->opened->isLocked === false && $session->data !== '') {
+        if ($session?->opened()->isLocked === false && $session->data() !== '') {
             // Bypass the parent's destroy-if-empty, which is unsafe without the lock.
             return $this->doWrite($sessionId, $data);
         }
@@ -160,8 +160,8 @@ final class CoatcheckSessionHandler extends AbstractSessionHandler
         if (!$session->isOwnedByProcess()) {
             return true; // the parent process refreshes the TTL
         }
-        if ($session->data !== '') {
-            return $this->save($session, $session->data);
+        if ($session->data() !== '') {
+            return $this->save($session, $session->data());
         }
         // PHP 8.6 calls this method instead of write() for a session that is still empty.
         return $data !== '' || $this->write($sessionId, '');
@@ -220,7 +220,7 @@ final class CoatcheckSessionHandler extends AbstractSessionHandler
     {
         $session = $this->findSession($sessionId);
         $session = $session?->isOwnedByProcess() ? $session : null;
-        if ($this->isWriting && $session?->opened->isFound === false && !$session->opened->isLocked) {
+        if ($this->isWriting && $session?->opened()->isFound === false && !$session->opened()->isLocked) {
             return true; // whatever is stored by now is another request's
         }
         if ($this->isWriting && $session !== null) {
@@ -339,13 +339,13 @@ final class CoatcheckSessionHandler extends AbstractSessionHandler
     /** Reports whether $data changes only the timestamps that Symfony maintains. */
     private static function isBookkeeping(ManagedSession $session, string $data): bool
     {
-        [$before, $after] = preg_replace('/_sf2_meta(\||";)a:3:\{[^{}]*\}/', '', [$session->data, $data]);
+        [$before, $after] = preg_replace('/_sf2_meta(\||";)a:3:\{[^{}]*\}/', '', [$session->data(), $data]);
         return $before === $after;
     }
 
     private function handleRejectedWrite(ManagedSession $session, string $data, RefusedException $e): bool
     {
-        if ($session->opened !== null && self::isBookkeeping($session, $data)) {
+        if ($session->opened() !== null && self::isBookkeeping($session, $data)) {
             return true;
         }
         $this->lastError = ManagedSession::errorCode($e);

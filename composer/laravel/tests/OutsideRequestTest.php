@@ -122,7 +122,7 @@ final class OutsideRequestTest extends LaravelTestCase
 
     public function testSaveAfterFailedRereadOnAReadOnlyRouteDoesNothing(): void
     {
-        $daemon = new Daemon();
+        $daemon = Daemon::start();
         $app = $this->createConsoleApplication(['coatcheck.dsn' => $daemon->socket]);
         $session = $this->startSession($app);
         $session->save();

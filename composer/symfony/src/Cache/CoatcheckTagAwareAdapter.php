@@ -20,6 +20,9 @@ use Symfony\Component\Cache\PruneableInterface;
  *
  * Item lifetimes are capped at $maxLifetime, so that versions can outlive their items and still
  * expire.
+ *
+ * The parent class is internal to Symfony and may change in a minor release, so composer.json
+ * conflicts with versions of symfony/cache that are newer than the tested ones.
  */
 final class CoatcheckTagAwareAdapter extends AbstractTagAwareAdapter implements PruneableInterface
 {

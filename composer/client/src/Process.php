@@ -5,7 +5,7 @@ declare(strict_types=1);
 namespace Coatcheck\Client;
 
 /**
- * Wraps functions that shared hosts list in disable_functions.
+ * Describes the PHP process, and wraps functions that shared hosts list in disable_functions.
  *
  * @internal
  */
@@ -22,6 +22,12 @@ final class Process
             function_exists('posix_getpid') => posix_getpid(),
             default => 0,
         };
+    }
+
+    /** Reports whether PHP runs from the command line. The embed SAPI does not count, because web servers use it. */
+    public static function isCli(): bool
+    {
+        return PHP_SAPI === 'cli' || PHP_SAPI === 'phpdbg';
     }
 
     /** Writes to PHP's error log, if the host allows it, without calling the application's error handler. */

@@ -11,6 +11,12 @@ namespace Coatcheck\Client;
  */
 final class SessionParams
 {
+    /** The same rule as in the daemon and in PHP's files handler. */
+    public static function isValidId(#[\SensitiveParameter] string $id): bool
+    {
+        return preg_match('/^[A-Za-z0-9,-]{1,256}$/D', $id) === 1;
+    }
+
     /** @return array<string, int|string> */
     public static function identify(string $id, string $prefix, string $token = '', int $copy = 0): array
     {

@@ -7,10 +7,12 @@ namespace Coatcheck\Session;
 use Coatcheck\Client\Client;
 use Coatcheck\Client\ClientInterface;
 use Coatcheck\Client\ManagedSession;
+use Coatcheck\Client\Reason;
 use Coatcheck\Client\RequestContext;
 use Coatcheck\Client\SessionLabel;
 use Coatcheck\Client\SessionOpenResult;
 use Coatcheck\Client\SessionOptions;
+use Coatcheck\Client\SessionParams;
 use Coatcheck\Client\UserSessions;
 use Coatcheck\Exception as CoatcheckException;
 use Coatcheck\ExceptionInterface;
@@ -128,7 +130,7 @@ final class Handler implements
         }
         $rejection = $this->session->explainWriteDenial($data);
         if ($rejection !== null) {
-            $this->lastError = 'readonly';
+            $this->lastError = Reason::READONLY;
             $this->warn($id, 'failed to write', $rejection);
             return false;
         }
@@ -174,7 +176,7 @@ final class Handler implements
 
     public function validateId(string $id): bool
     {
-        if (!$this->isOpen || !self::isValidId($id) || $id === $this->generatedId) {
+        if (!$this->isOpen || !SessionParams::isValidId($id) || $id === $this->generatedId) {
             return false;
         }
         if (($this->prefetched !== null && $this->session?->id === $id) || $this->exists($id, true)) {
@@ -342,7 +344,7 @@ final class Handler implements
 
     private function checkId(string $id): bool
     {
-        if (self::isValidId($id)) {
+        if (SessionParams::isValidId($id)) {
             return true;
         }
         Warnings::raise("coatcheck at {$this->settings->socket}: invalid session ID: expected 1 to 256 "
@@ -353,11 +355,5 @@ final class Handler implements
     private function warn(string $id, string $summary, string $cause): void
     {
         Warnings::raiseForSession($this->settings->socket, $id, $summary, $cause);
-    }
-
-    /** The same rule as in PHP's files handler. */
-    private static function isValidId(string $id): bool
-    {
-        return preg_match('/^[A-Za-z0-9,-]{1,256}$/D', $id) === 1;
     }
 }

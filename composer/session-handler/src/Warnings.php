@@ -6,6 +6,7 @@ namespace Coatcheck\Session;
 
 use Coatcheck\BusyException;
 use Coatcheck\Client\Process;
+use Coatcheck\Client\Reason;
 use Coatcheck\Client\SessionHandle;
 use Coatcheck\ConnectionException;
 use Coatcheck\Exception as CoatcheckException;
@@ -21,10 +22,10 @@ use Coatcheck\TimeoutException;
 final class Warnings
 {
     private const REJECTIONS = [
-        'superseded' => 'rejected (superseded): the lease expired and the lock was granted to another request',
-        'destroyed' => 'rejected (destroyed): a concurrent request destroyed the session',
-        'conflict' => 'rejected (conflict): a concurrent request modified the session',
-        'token_expired' => 'rejected: the lock expired too long ago to verify its fencing token',
+        Reason::SUPERSEDED => 'rejected (superseded): the lease expired and the lock was granted to another request',
+        Reason::DESTROYED => 'rejected (destroyed): a concurrent request destroyed the session',
+        Reason::CONFLICT => 'rejected (conflict): a concurrent request modified the session',
+        Reason::TOKEN_EXPIRED => 'rejected: the lock expired too long ago to verify its fencing token',
     ];
 
     private const CONSEQUENCES = [
@@ -51,7 +52,7 @@ final class Warnings
                 || $exception instanceof RefusedException);
         $summary = $isUnknown ? "outcome unknown after attempting to $action" : "failed to $action";
         $rejection = $exception instanceof RefusedException ? self::REJECTIONS[$exception->getReason()] ?? null : null;
-        if ($isUnknown && $exception->getReason() === 'superseded') {
+        if ($isUnknown && $exception->getReason() === Reason::SUPERSEDED) {
             $rejection = 'connection lost during the write; another request has since locked the session';
         }
         self::raiseForSession($socket, $id, $summary, $rejection ?? self::describeCause($socket, $exception));

@@ -6,6 +6,7 @@ namespace Coatcheck\WordPress;
 
 use Coatcheck\Client\Bucket;
 use Coatcheck\Client\Process;
+use Coatcheck\Client\Reason;
 use Coatcheck\Client\Transport\TransportInterface;
 use Coatcheck\ConnectionException;
 use Coatcheck\Exception as CoatcheckException;
@@ -195,7 +196,7 @@ final class Connection
     {
         $this->error = $e->getMessage();
         // Other processes still use the cache, and would never see this one's writes.
-        $isPermissionError = in_array($e->getReason(), ['permission_denied', 'uid'], true);
+        $isPermissionError = in_array($e->getReason(), [Reason::PERMISSION_DENIED, Reason::UID], true);
         if (!$this->settings->isGraceful || $isPermissionError) {
             ErrorPage::show($this->error);
         }
@@ -207,7 +208,7 @@ final class Connection
     {
         return $e instanceof TooLargeException
             || $e instanceof ProtocolException
-            || ($e instanceof RefusedException && !in_array($e->getReason(), ['rate', 'uid', 'waiters'], true));
+            || ($e instanceof RefusedException && !in_array($e->getReason(), [Reason::RATE, Reason::UID, Reason::WAITERS], true));
     }
 
     /**
@@ -220,6 +221,6 @@ final class Connection
             return $e->isOutcomeUnknown();
         }
         return ($e instanceof UnavailableException || $e instanceof OutcomeUnknownException)
-            && in_array($e->getReason(), ['starting', 'stopping', ''], true);
+            && in_array($e->getReason(), [Reason::STARTING, Reason::STOPPING, ''], true);
     }
 }

@@ -23,7 +23,7 @@ final class ErrorPage
     {
         $details = "$cause. " . self::ADVICE;
         if (function_exists('wp_die')) {
-            $isCli = PHP_SAPI === 'cli';
+            $isCli = Process::isCli();
             if (!$isCli) {
                 Process::logError($details);
             }

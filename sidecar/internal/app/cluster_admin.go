@@ -25,7 +25,7 @@ func refusedError(reason, message string) error {
 // translateRejection converts a membership.ErrRejected for the client, and passes other errors on.
 func translateRejection(err error) error {
 	if errors.Is(err, membership.ErrRejected) {
-		return refusedError("membership", err.Error())
+		return refusedError(wire.ReasonMembership, err.Error())
 	}
 	return err
 }
@@ -56,7 +56,7 @@ func (n *clusterNode) removeKnownServer(ctx context.Context, change membership.C
 	}
 	// Removal is idempotent, so a misspelled name would otherwise succeed.
 	if _, known := status.Server(change.Remove); !known {
-		return refusedError("unknown_member", fmt.Sprintf("%s is not a member; see coatcheck members", change.Remove))
+		return refusedError(wire.ReasonUnknownMember, fmt.Sprintf("%s is not a member; see coatcheck members", change.Remove))
 	}
 	return translateRejection(n.ChangeMembership(ctx, change))
 }
@@ -90,7 +90,7 @@ func (n *clusterNode) Verify(ctx context.Context) wire.Pairs {
 // Reload implements native.Cluster.
 func (n *clusterNode) Reload() ([]string, error) {
 	if err := n.peers.Reload(); err != nil {
-		return nil, refusedError("invalid_config", err.Error())
+		return nil, refusedError(wire.ReasonInvalidConfig, err.Error())
 	}
 	return n.peers.SecretFingerprints(), nil
 }

@@ -83,7 +83,7 @@ func (l *boundLock) acquire(ctx context.Context, wait time.Duration) error {
 func isRestarting(err error) bool {
 	e, responded := errors.AsType[*wire.Error](err)
 	return responded && slices.ContainsFunc(e.Details, func(d wire.Pair) bool {
-		return d.Key == "reason" && (d.Value == "starting" || d.Value == "stopping")
+		return d.Key == "reason" && (d.Value == wire.ReasonStarting || d.Value == wire.ReasonStopping)
 	})
 }
 

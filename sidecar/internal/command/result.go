@@ -55,6 +55,14 @@ var reasonNames = [...]string{
 // String returns the reason's name in the client protocol.
 func (r Reason) String() string { return reasonNames[r] }
 
+// Reasons lists every reason except NoReason.
+func Reasons() (all []Reason) {
+	for r := NoReason + 1; int(r) < len(reasonNames); r++ {
+		all = append(all, r)
+	}
+	return all
+}
+
 // Result is the part of the outcome that all operations have in common.
 type Result struct {
 	// Now is when the command was executed, in Unix milliseconds.

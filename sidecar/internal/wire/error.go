@@ -22,6 +22,32 @@ const (
 // Codes lists every code.
 var Codes = []Code{Busy, Refused, Unreachable, TooLarge, Protocol, Unavailable, Internal}
 
+// Values of an error's "reason" detail, in addition to those of command.Reason and tenant.Reason.
+const (
+	ReasonWaitTimeout         = "wait_timeout"
+	ReasonStarting            = "starting"
+	ReasonStopping            = "stopping"
+	ReasonJournalUnwritable   = "journal_unwritable"
+	ReasonNoQuorum            = "no_quorum"
+	ReasonNotPersisted        = "not_persisted"
+	ReasonBusy                = "busy"
+	ReasonInvalidID           = "invalid_id"
+	ReasonIncompatibleVersion = "incompatible_version"
+	ReasonCrossGroup          = "cross_group"
+	ReasonNoCluster           = "no_cluster"
+	ReasonNotOperator         = "not_operator"
+	ReasonMembership          = "membership"
+	ReasonUnknownMember       = "unknown_member"
+	ReasonInvalidConfig       = "invalid_config"
+)
+
+// Reasons lists the reasons that this package defines.
+var Reasons = []string{
+	ReasonWaitTimeout, ReasonStarting, ReasonStopping, ReasonJournalUnwritable, ReasonNoQuorum,
+	ReasonNotPersisted, ReasonBusy, ReasonInvalidID, ReasonIncompatibleVersion, ReasonCrossGroup,
+	ReasonNoCluster, ReasonNotOperator, ReasonMembership, ReasonUnknownMember, ReasonInvalidConfig,
+}
+
 // Error is an error response. Message is human-readable; Code and Details are machine-readable.
 type Error struct {
 	Code    Code

@@ -4,6 +4,8 @@ declare(strict_types=1);
 
 namespace Coatcheck\Client\Testing;
 
+use Coatcheck\Client\Reason;
+
 /**
  * The fake's lock.* methods.
  *
@@ -148,7 +150,7 @@ final class Locks
             }
             $nowMs = $this->clock->nowMs();
             if ($waitedMs >= $waitMs) {
-                $details = ['reason' => 'wait_timeout', 'waited_ms' => $waitedMs, 'waiters' => 0];
+                $details = ['reason' => Reason::WAIT_TIMEOUT, 'waited_ms' => $waitedMs, 'waiters' => 0];
                 throw new ErrorResponse('busy', 'the lock is held', $details + ['holder' => reset($others)->describe($nowMs)]);
             }
             $nextExpiryMs = min(array_map(static fn (Holder $holder) => $holder->expiresAtMs ?? PHP_INT_MAX, $others));
@@ -184,7 +186,7 @@ final class Locks
      */
     private function renew(string $bucket, string $name, array $params): array
     {
-        $holder = $this->findHolder($bucket, $name, $params['token']) ?? throw ErrorResponse::refused('not_holder');
+        $holder = $this->findHolder($bucket, $name, $params['token']) ?? throw ErrorResponse::refused(Reason::NOT_HOLDER);
         if (!$holder->isBound && ($params['bound'] ?? false)) {
             $holder->isBound = true;
             $holder->isWorkerScoped = $params['worker'] ?? false;

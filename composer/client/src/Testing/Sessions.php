@@ -4,7 +4,9 @@ declare(strict_types=1);
 
 namespace Coatcheck\Client\Testing;
 
+use Coatcheck\Client\Reason;
 use Coatcheck\Client\SessionHandle;
+use Coatcheck\Client\SessionParams;
 use Coatcheck\Client\Token;
 
 /**
@@ -78,8 +80,8 @@ final class Sessions
     /** @param array<string, mixed> $params */
     private function get(array $params): Session
     {
-        if (!isset($params['handle']) && preg_match('/^[A-Za-z0-9,-]{1,256}$/D', $params['id'] ?? '') !== 1) {
-            throw ErrorResponse::refused('invalid_id');
+        if (!isset($params['handle']) && !SessionParams::isValidId($params['id'] ?? '')) {
+            throw ErrorResponse::refused(Reason::INVALID_ID);
         }
         $prefix = $params['prefix'] ?? '';
         $handle = $params['handle'] ?? SessionHandle::of($params['id']);
@@ -179,16 +181,16 @@ final class Sessions
     private function checkWrite(Session $session, array $params): void
     {
         if ($params['fencing_token'] < $session->destroyedAt) {
-            throw ErrorResponse::refused('destroyed');
+            throw ErrorResponse::refused(Reason::DESTROYED);
         }
         if (isset($params['token']) && $params['fencing_token'] < $session->latestGrant) {
-            throw ErrorResponse::refused('superseded');
+            throw ErrorResponse::refused(Reason::SUPERSEDED);
         }
         $policy = $params['on_conflict'] ?? 'overwrite';
         $holdsLock = $this->describeLock($session, $params['token'] ?? '')['owned'] ?? false;
         $hasChanged = ($params['revision'] ?? 0) !== $session->revision;
         if ($hasChanged && !$holdsLock && $policy !== 'overwrite') {
-            throw $policy === 'merge' ? ErrorResponse::unsupported('merging concurrent writes') : ErrorResponse::refused('conflict');
+            throw $policy === 'merge' ? ErrorResponse::unsupported('merging concurrent writes') : ErrorResponse::refused(Reason::CONFLICT);
         }
     }
 

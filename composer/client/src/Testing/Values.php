@@ -4,6 +4,8 @@ declare(strict_types=1);
 
 namespace Coatcheck\Client\Testing;
 
+use Coatcheck\Client\Reason;
+
 /**
  * The fake's kv.* methods.
  *
@@ -171,11 +173,11 @@ final class Values
             return null;
         }
         if ($current !== null && (string) (int) $current !== $current) {
-            throw ErrorResponse::refused('not_integer');
+            throw ErrorResponse::refused(Reason::NOT_INTEGER);
         }
         $sum = (int) $current + ($params['delta'] ?? 1);
         if (!is_int($sum)) {
-            throw ErrorResponse::refused('overflow');
+            throw ErrorResponse::refused(Reason::OVERFLOW);
         }
         $result = max($sum, $params['floor'] ?? PHP_INT_MIN);
         $this->update($bucket, $key, (string) $result, $params['ttl_ms'] ?? 0);

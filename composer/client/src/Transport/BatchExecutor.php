@@ -9,6 +9,7 @@ use Coatcheck\Client\Codec\MalformedMessageException;
 use Coatcheck\Client\Codec\OversizedMessageException;
 use Coatcheck\Client\ConnectOptions;
 use Coatcheck\Client\ExceptionFactory;
+use Coatcheck\Client\Reason;
 use Coatcheck\ConnectionException;
 use Coatcheck\Exception as CoatcheckException;
 use Coatcheck\ProtocolException;
@@ -117,7 +118,7 @@ final class BatchExecutor
                 return $responses;
             }
             // Only a daemon that is stopping retains the locks of a closed connection.
-            if (!$heldLocks || $responses[0]->getReason() === 'stopping') {
+            if (!$heldLocks || $responses[0]->getReason() === Reason::STOPPING) {
                 $this->connection->close();
             }
             $this->connection->backOff();

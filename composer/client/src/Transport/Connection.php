@@ -7,6 +7,7 @@ namespace Coatcheck\Client\Transport;
 use Coatcheck\Client\ConnectOptions;
 use Coatcheck\Client\ExceptionFactory;
 use Coatcheck\Client\Process;
+use Coatcheck\Client\Reason;
 use Coatcheck\ConnectionException;
 
 /**
@@ -198,7 +199,7 @@ final class Connection
                 || ($this->wasConnected && in_array($errno, self::ENOENT, true));
             if (!$isRestarting && (!$isTransient || $deadline->hasExpired())) {
                 $this->wasConnected = false;
-                $details = in_array($errno, self::PERMISSION_ERRORS, true) ? ['reason' => 'permission_denied'] : [];
+                $details = in_array($errno, self::PERMISSION_ERRORS, true) ? ['reason' => Reason::PERMISSION_DENIED] : [];
                 throw ExceptionFactory::create(ConnectionException::class, $this->describeConnectError($errno, $errorMessage), $details);
             }
             usleep(self::RETRY_MICROSECONDS);
@@ -314,7 +315,7 @@ final class Connection
      */
     public function closeAfterShutdown(): void
     {
-        if (PHP_SAPI === 'cli' || !PostShutdownHook::isSupported()) {
+        if (Process::isCli() || !PostShutdownHook::isSupported()) {
             return;
         }
         $connection = \WeakReference::create($this);
@@ -410,7 +411,7 @@ final class Connection
             throw ExceptionFactory::create(
                 ConnectionException::class,
                 "coatcheck at {$this->options->socket}: a signal handler forked; the request belongs to the parent process",
-                ['reason' => 'forked'],
+                ['reason' => Reason::FORKED],
             );
         }
     }

@@ -6,6 +6,7 @@ namespace Coatcheck\Client\Transport;
 
 use Coatcheck\Client\ConnectOptions;
 use Coatcheck\Client\ExceptionFactory;
+use Coatcheck\Client\Reason;
 use Coatcheck\Exception as CoatcheckException;
 use Coatcheck\UnavailableException;
 
@@ -200,7 +201,7 @@ final class ConnectionPool
                     UnavailableException::class,
                     "coatcheck at {$this->options->socket}: $method: another coroutine holds the lock, and cannot "
                         . 'run while this one waits; enable Swoole\'s runtime hooks (SWOOLE_HOOK_UNIX)',
-                    ['reason' => 'would_block'],
+                    ['reason' => Reason::WOULD_BLOCK],
                 );
             }
         }

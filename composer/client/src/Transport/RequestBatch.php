@@ -7,6 +7,7 @@ namespace Coatcheck\Client\Transport;
 use Coatcheck\Client\Codec\Encoder;
 use Coatcheck\Client\ConnectOptions;
 use Coatcheck\Client\ExceptionFactory;
+use Coatcheck\Client\Reason;
 use Coatcheck\UnavailableException;
 
 /**
@@ -169,12 +170,12 @@ final class RequestBatch
         if (!$response instanceof UnavailableException) {
             return false;
         }
-        if ($response->getReason() === 'stopping') {
+        if ($response->getReason() === Reason::STOPPING) {
             // The old deadline may have passed while the request was blocked.
             $this->startupDeadline = $this->createStartupDeadline();
             return true;
         }
-        return $response->getReason() === 'starting'
+        return $response->getReason() === Reason::STARTING
             ? !$this->startupDeadline->hasExpired()
             : $response->getReason() === '' && !$this->reconnectDeadline->hasExpired();
     }

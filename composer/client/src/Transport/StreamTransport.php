@@ -31,7 +31,7 @@ final class StreamTransport implements TransportInterface
     public function __construct(private readonly ConnectOptions $options)
     {
         // A command may run for days, so there a connection closes with its client.
-        $this->pool = in_array(PHP_SAPI, ['cli', 'phpdbg', 'embed'], true)
+        $this->pool = Process::isCli()
             ? new ConnectionPool($options)
             : self::$sharedPools[$options->socket] ??= new ConnectionPool($options);
     }

@@ -6,6 +6,7 @@ namespace Coatcheck\Laravel\Cache;
 
 use Coatcheck\Client\ClientInterface;
 use Coatcheck\Client\KeyValueInterface;
+use Coatcheck\Client\Reason;
 use Coatcheck\Client\Serializer;
 use Coatcheck\Exception as CoatcheckException;
 use Coatcheck\Laravel\RedisKeyspace;
@@ -330,7 +331,7 @@ final class CoatcheckStore extends TaggableStore implements LockProvider, Flushe
         try {
             return $this->values->incr($key, $amount);
         } catch (RefusedException $e) {
-            return in_array($e->getReason(), ['not_integer', 'overflow'], true) ? false : throw $e;
+            return in_array($e->getReason(), [Reason::NOT_INTEGER, Reason::OVERFLOW], true) ? false : throw $e;
         }
     }
 

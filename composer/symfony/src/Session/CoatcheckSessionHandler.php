@@ -8,12 +8,14 @@ use Coatcheck\Client\ClientInterface;
 use Coatcheck\Client\ExceptionFactory;
 use Coatcheck\Client\ManagedSession;
 use Coatcheck\Client\Process;
+use Coatcheck\Client\Reason;
 use Coatcheck\Client\RequestContext;
 use Coatcheck\Client\SessionHandle;
 use Coatcheck\Client\SessionHistory;
 use Coatcheck\Client\SessionLabel;
 use Coatcheck\Client\SessionOpenResult;
 use Coatcheck\Client\SessionOptions;
+use Coatcheck\Client\SessionParams;
 use Coatcheck\Exception as CoatcheckException;
 use Coatcheck\InvalidArgumentException;
 use Coatcheck\RefusedException;
@@ -103,7 +105,7 @@ final class CoatcheckSessionHandler extends AbstractSessionHandler
     public function validateId(#[\SensitiveParameter] $sessionId): bool
     {
         // Treat a malformed cookie as an unknown session rather than an error.
-        if (preg_match('/^[A-Za-z0-9,-]{1,256}$/D', $sessionId) !== 1) {
+        if (!SessionParams::isValidId($sessionId)) {
             return false;
         }
         $hasActiveSession = $this->session !== null && $this->prefetched === null;
@@ -134,7 +136,7 @@ final class CoatcheckSessionHandler extends AbstractSessionHandler
         }
         $denial = $session?->explainWriteDenial($data);
         if ($denial !== null) {
-            $e = ExceptionFactory::create(RefusedException::class, $denial, ['reason' => 'readonly']);
+            $e = ExceptionFactory::create(RefusedException::class, $denial, ['reason' => Reason::READONLY]);
             return $this->handleRejectedWrite($session, $data, $e);
         }
         if ($session?->opened()->isLocked === false && $session->data() !== '') {
@@ -242,7 +244,7 @@ final class CoatcheckSessionHandler extends AbstractSessionHandler
     private function openSession(#[\SensitiveParameter] string $id): SessionOpenResult
     {
         // Under a web server, code before or after the kernel is part of the request too.
-        $isOutsideRequest = PHP_SAPI === 'cli' && $this->requests !== null && $this->requests->getMainRequest() === null;
+        $isOutsideRequest = Process::isCli() && $this->requests !== null && $this->requests->getMainRequest() === null;
         if ($this->session?->id !== $id || !$this->session->isOwnedByProcess()) {
             $this->close(); // releases an ID that strict mode rejected
             $earlier = $isOutsideRequest ? $this->history->find($id) : null;

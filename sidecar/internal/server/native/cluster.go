@@ -54,11 +54,11 @@ func clusterForget(c *conn, req wire.ClusterForgetRequest) (wire.BoolResponse, e
 	return c.changeMembership("remove", func(ctx context.Context) error { return c.s.cfg.Cluster.RemoveServer(ctx, name) })
 }
 
-var errEmptyServerName = newError(wire.Refused, "membership", "the server name must not be empty")
+var errEmptyServerName = newError(wire.Refused, wire.ReasonMembership, "the server name must not be empty")
 
 func clusterSetReplicas(c *conn, req wire.ClusterSetReplicasRequest) (wire.BoolResponse, error) {
 	if req.Replicas == 0 {
-		return false, newError(wire.Refused, "membership", "the number of replicas must be 1, 3 or 5")
+		return false, newError(wire.Refused, wire.ReasonMembership, "the number of replicas must be 1, 3 or 5")
 	}
 	return c.changeMembership("set replicas", func(ctx context.Context) error {
 		return c.s.cfg.Cluster.SetReplicas(ctx, int(req.Replicas))
@@ -126,7 +126,7 @@ func (c *conn) isPrivileged() bool {
 // container, whose root user is root for that tenant only.
 func (c *conn) requireOperator(action string) error {
 	if !c.s.cfg.IsMainSocket {
-		return newError(wire.Refused, "not_operator", "a client of a tenant's socket may not "+action+"; use the main socket")
+		return newError(wire.Refused, wire.ReasonNotOperator, "a client of a tenant's socket may not "+action+"; use the main socket")
 	}
 	return c.requirePrivileged(action)
 }
@@ -139,11 +139,11 @@ func (c *conn) requirePrivileged(action string) error {
 	if c.s.cfg.IsMainSocket {
 		privileged = fmt.Sprintf("root and the daemon's own user (UID %d)", os.Geteuid())
 	}
-	return newError(wire.Refused, "not_operator",
+	return newError(wire.Refused, wire.ReasonNotOperator,
 		fmt.Sprintf("only %s may %s; the client has UID %d", privileged, action, c.peer.uid),
 		"uid", c.peer.uid)
 }
 
 func noClusterError() error {
-	return newError(wire.Refused, "no_cluster", "clustering is disabled: cluster.role is not set")
+	return newError(wire.Refused, wire.ReasonNoCluster, "clustering is disabled: cluster.role is not set")
 }

@@ -25,19 +25,19 @@ var errorMappings = []struct {
 	reason string // optional
 }{
 	{wire.ErrMalformed, wire.Protocol, ""},
-	{locks.ErrStopping, wire.Unavailable, "stopping"}, // clients retry after the restart
-	{locks.ErrClosed, wire.Unavailable, "stopping"},
-	{ErrStarting, wire.Unavailable, "starting"},
-	{session.ErrImportInProgress, wire.Unavailable, "starting"},
-	{session.ErrHoldTaken, wire.Refused, "busy"},
+	{locks.ErrStopping, wire.Unavailable, wire.ReasonStopping}, // clients retry after the restart
+	{locks.ErrClosed, wire.Unavailable, wire.ReasonStopping},
+	{ErrStarting, wire.Unavailable, wire.ReasonStarting},
+	{session.ErrImportInProgress, wire.Unavailable, wire.ReasonStarting},
+	{session.ErrHoldTaken, wire.Refused, wire.ReasonBusy},
 	{server.ErrInputBufferFull, wire.Unavailable, tenant.ReasonInputBuffer.String()},
 	{tenant.ErrNoMemory, wire.Unavailable, tenant.ReasonOutputBuffer.String()},
-	{command.ErrReadOnly, wire.Unavailable, "journal_unwritable"},
-	{command.ErrNoQuorum, wire.Unavailable, "no_quorum"},
+	{command.ErrReadOnly, wire.Unavailable, wire.ReasonJournalUnwritable},
+	{command.ErrNoQuorum, wire.Unavailable, wire.ReasonNoQuorum},
 	{command.ErrUnavailable, wire.Unavailable, ""},
-	{command.ErrIncompatible, wire.Refused, "incompatible_version"},
-	{command.ErrCrossGroup, wire.Refused, "cross_group"},
-	{command.ErrNotDurable, wire.Unreachable, "not_persisted"},
+	{command.ErrIncompatible, wire.Refused, wire.ReasonIncompatibleVersion},
+	{command.ErrCrossGroup, wire.Refused, wire.ReasonCrossGroup},
+	{command.ErrNotDurable, wire.Unreachable, wire.ReasonNotPersisted},
 	{command.ErrOutcomeUnknown, wire.Unreachable, ""},
 }
 
@@ -129,7 +129,7 @@ func busyError(res *acquireResult) *wire.Error {
 	if res.waited > 0 {
 		message += fmt.Sprintf(" (waited %v)", res.waited.Round(time.Millisecond))
 	}
-	e := newError(wire.Busy, "wait_timeout", message,
+	e := newError(wire.Busy, wire.ReasonWaitTimeout, message,
 		"waited_ms", res.waited.Milliseconds(), "waiters", res.waiters)
 	if res.blockedBy != "" {
 		e.Details = append(e.Details, wire.Fields("blocked_by", res.blockedBy)...)

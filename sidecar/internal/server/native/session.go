@@ -30,7 +30,7 @@ func (c *conn) authorizeSessions(actAs string) error {
 
 func (c *conn) sessionHeader(ref wire.SessionRef) (command.Header, error) {
 	if !wire.IsSessionID(ref.ID) {
-		return command.Header{}, newError(wire.Refused, "invalid_id", "the session ID must consist of 1 to 256 characters from [A-Za-z0-9,-]")
+		return command.Header{}, newError(wire.Refused, wire.ReasonInvalidID, "the session ID must consist of 1 to 256 characters from [A-Za-z0-9,-]")
 	}
 	header := c.header(ref.Prefix, ref.ID)
 	if command.IsReservedPrefix(header.Keyspace.Bucket) {

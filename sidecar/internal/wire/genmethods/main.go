@@ -1,5 +1,5 @@
 // Command genmethods generates the method tables of the PHP extension and the Composer client from
-// package wire.
+// package wire, and the client's constants for the reasons of errors.
 //
 // Usage:
 //
@@ -13,8 +13,12 @@ import (
 	"log"
 	"os"
 	"path/filepath"
+	"slices"
+	"strings"
 	"text/template"
 
+	"github.com/coatcheck/coatcheck/sidecar/internal/command"
+	"github.com/coatcheck/coatcheck/sidecar/internal/tenant"
 	"github.com/coatcheck/coatcheck/sidecar/internal/wire"
 )
 
@@ -25,6 +29,7 @@ var templates embed.FS
 var outputs = []string{
 	"phpext-shim/src/client/method_table.h",
 	"composer/client/src/Transport/MethodTable.php",
+	"composer/client/src/Reason.php",
 }
 
 var retryNames = map[wire.RetryPolicy]string{
@@ -58,7 +63,9 @@ func render(output string) ([]byte, error) {
 		spec := method.Spec()
 		rows = append(rows, row{spec, retryNames[spec.Retry]})
 	}
-	tmpl, err := template.ParseFS(templates, filepath.Base(output)+".tmpl")
+	name := filepath.Base(output) + ".tmpl"
+	funcs := template.FuncMap{"reasons": listReasons, "upper": strings.ToUpper}
+	tmpl, err := template.New(name).Funcs(funcs).ParseFS(templates, name)
 	if err != nil {
 		return nil, fmt.Errorf("parse template of %s: %w", output, err)
 	}
@@ -67,4 +74,17 @@ func render(output string) ([]byte, error) {
 		return nil, fmt.Errorf("render %s: %w", output, err)
 	}
 	return content.Bytes(), nil
+}
+
+// listReasons returns the names of all the daemon's reasons, sorted.
+func listReasons() []string {
+	names := slices.Clone(wire.Reasons)
+	for _, reason := range command.Reasons() {
+		names = append(names, reason.String())
+	}
+	for _, reason := range tenant.Reasons() {
+		names = append(names, reason.String())
+	}
+	slices.Sort(names)
+	return names
 }

@@ -100,8 +100,12 @@ final class Handler implements
         return true;
     }
 
-    public function read(string $id): string|false
+    /** An empty ID is a missing session. Applications pass one for a user who has never logged in. */
+    public function read(?string $id): string|false
     {
+        if ($id === null || $id === '') {
+            return '';
+        }
         if (!$this->isOpen || !$this->checkId($id)) {
             return false;
         }
@@ -146,8 +150,11 @@ final class Handler implements
         return !$this->session->isOwnedByProcess() || $this->write($id, $this->session->data());
     }
 
-    public function destroy(string $id): bool
+    public function destroy(?string $id): bool
     {
+        if ($id === null || $id === '') {
+            return true;
+        }
         if (!$this->isOpen || !$this->checkId($id)) {
             return false;
         }

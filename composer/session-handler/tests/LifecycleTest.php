@@ -93,10 +93,15 @@ final class LifecycleTest extends SessionTestCase
     public function testValidatesIdsLikeFilesHandler(): void
     {
         $body = $this->request('ids')->body();
-        self::assertSame(28, substr_count($body, "bool(false)\n"));
+        self::assertSame(24, substr_count($body, "bool(false)\n"));
         self::assertSame(2, substr_count($body, "string(0) \"\"\n"));
         self::assertStringContainsString('invalid session ID: expected 1 to 256 characters', $body);
         self::assertSame(1, substr_count($body, 'Warning: '), $body);
+    }
+
+    public function testEmptyIdIsMissingSession(): void
+    {
+        self::assertSame('["","",true,true,{"locked":true},false,false]', $this->request('empty-id', 'own')->body());
     }
 
     public function testFatalErrorDuringDecodingPreservesSession(): void

@@ -91,6 +91,13 @@ final class RequestContext
         return $waits;
     }
 
+    /** Reports whether PHP is calling a handler to load $_SESSION, as opposed to the application calling it. */
+    public static function isStartingSession(): bool
+    {
+        $calls = function_exists('debug_backtrace') ? debug_backtrace(DEBUG_BACKTRACE_IGNORE_ARGS) : [];
+        return array_intersect(['session_start', 'session_regenerate_id', 'session_reset'], array_column($calls, 'function')) !== [];
+    }
+
     /** PHP does not tell session handlers about session_start(['read_and_close' => true]). */
     public static function isReadAndClose(): bool
     {

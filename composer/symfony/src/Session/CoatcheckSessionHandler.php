@@ -31,7 +31,7 @@ use Symfony\Component\HttpFoundation\Session\Storage\Handler\AbstractSessionHand
  *   since it was read.
  * - A failed read throws; it never yields an empty session.
  * - The lock is released as soon as the process exits.
- * - In the CLI, a read takes no lock while the request stack is empty, and a later write is
+ * - Only a request's own session is locked. Any other read takes no lock, and a later write is
  *   conditional.
  * - Every write labels the session with its user; see SessionRegistry.
  */
@@ -109,8 +109,8 @@ final class CoatcheckSessionHandler extends AbstractSessionHandler
             return false;
         }
         $hasActiveSession = $this->session !== null && $this->prefetched === null;
-        if ($hasActiveSession) {
-            // session_create_id() checks for a collision. The active session must remain locked.
+        if ($hasActiveSession || $this->belongsToAnotherVisitor($sessionId)) {
+            // PHP will not read this ID, as in session_create_id(). The active session must remain locked.
             return $this->client->sessionExists($sessionId, $this->options->prefix);
         }
         try {
@@ -130,8 +130,13 @@ final class CoatcheckSessionHandler extends AbstractSessionHandler
      */
     public function write(#[\SensitiveParameter] $sessionId, $data): bool
     {
+        if (!SessionParams::isValidId($sessionId)) {
+            $e = ExceptionFactory::create(RefusedException::class, 'the ID is empty or malformed', ['reason' => Reason::INVALID_ID]);
+            return $this->handleRejectedWrite($this->createSession($sessionId), $data, $e);
+        }
         $session = $this->findSession($sessionId);
-        if ($session === null && $this->history->rejectsUnknownIds()) {
+        $mayBeForgotten = $session === null && $this->history->rejectsUnknownIds();
+        if ($mayBeForgotten && ($this->isOutsideRequest() || $this->belongsToAnotherVisitor($sessionId))) {
             return $this->handleRejectedWrite($this->createSession($sessionId), $data, SessionHistory::createRejection());
         }
         $denial = $session?->explainWriteDenial($data);
@@ -158,6 +163,9 @@ final class CoatcheckSessionHandler extends AbstractSessionHandler
      */
     public function updateTimestamp(#[\SensitiveParameter] $sessionId, $data): bool
     {
+        if (!SessionParams::isValidId($sessionId)) {
+            return true;
+        }
         $session = $this->findOrFetchSession($sessionId);
         if (!$session->isOwnedByProcess()) {
             return true; // the parent process refreshes the TTL
@@ -205,6 +213,13 @@ final class CoatcheckSessionHandler extends AbstractSessionHandler
 
     protected function doRead(#[\SensitiveParameter] string $sessionId): string
     {
+        if (!SessionParams::isValidId($sessionId)) {
+            return '';
+        }
+        if ($this->belongsToAnotherVisitor($sessionId)) {
+            $this->lastError = null;
+            return $this->history->read($this->recallSession($sessionId))->data;
+        }
         $prefetched = $this->session?->id === $sessionId ? $this->prefetched : null;
         $this->prefetched = null;
         if ($prefetched instanceof CoatcheckException) {
@@ -220,6 +235,9 @@ final class CoatcheckSessionHandler extends AbstractSessionHandler
 
     protected function doDestroy(#[\SensitiveParameter] string $sessionId): bool
     {
+        if (!SessionParams::isValidId($sessionId)) {
+            return true;
+        }
         $session = $this->findSession($sessionId);
         $session = $session?->isOwnedByProcess() ? $session : null;
         if ($this->isWriting && $session?->opened()->isFound === false && !$session->opened()->isLocked) {
@@ -243,12 +261,10 @@ final class CoatcheckSessionHandler extends AbstractSessionHandler
 
     private function openSession(#[\SensitiveParameter] string $id): SessionOpenResult
     {
-        // Under a web server, code before or after the kernel is part of the request too.
-        $isOutsideRequest = Process::isCli() && $this->requests !== null && $this->requests->getMainRequest() === null;
+        $isOutsideRequest = $this->isOutsideRequest();
         if ($this->session?->id !== $id || !$this->session->isOwnedByProcess()) {
             $this->close(); // releases an ID that strict mode rejected
-            $earlier = $isOutsideRequest ? $this->history->find($id) : null;
-            $this->session = $earlier?->isOwnedByProcess() ? $earlier : $this->createSession($id);
+            $this->session = $isOutsideRequest ? $this->recallSession($id) : $this->createSession($id);
         }
         $opened = $isOutsideRequest ? $this->history->read($this->session) : $this->session->open($this->selectLockingMode());
         if ($this->session->lacksLock()) {
@@ -256,6 +272,32 @@ final class CoatcheckSessionHandler extends AbstractSessionHandler
         }
         $this->lastError = null;
         return $opened;
+    }
+
+    private function isOutsideRequest(): bool
+    {
+        // Under a web server, code before or after the kernel is part of the request too.
+        return Process::isCli() && $this->requests !== null && $this->requests->getMainRequest() === null;
+    }
+
+    /** Reports whether the application is calling the handler with an ID that is not the request's own. */
+    private function belongsToAnotherVisitor(#[\SensitiveParameter] string $id): bool
+    {
+        if ($this->session?->id === $id) {
+            return false;
+        }
+        $request = $this->requests?->getMainRequest();
+        $ownId = $request?->hasSession(true) ? $request->getSession()->getId() : session_id();
+        $isVisitorKnown = $this->requests !== null || $ownId !== '';
+        // A decorator may have changed the ID that PHP asked for.
+        return $isVisitorKnown && $id !== $ownId && !RequestContext::isStartingSession();
+    }
+
+    /** Returns the session as this process last read it without the lock, or a new one. */
+    private function recallSession(#[\SensitiveParameter] string $id): ManagedSession
+    {
+        $earlier = $this->history->find($id);
+        return $earlier?->isOwnedByProcess() ? $earlier : $this->createSession($id);
     }
 
     private function selectLockingMode(): string

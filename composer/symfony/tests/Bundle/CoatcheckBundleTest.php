@@ -26,7 +26,9 @@ use Symfony\Component\DependencyInjection\ContainerBuilder;
 use Symfony\Component\DependencyInjection\Reference;
 use Symfony\Component\Filesystem\Filesystem;
 use Symfony\Component\HttpFoundation\Request;
+use Symfony\Component\HttpFoundation\Session\Session;
 use Symfony\Component\HttpFoundation\Session\Storage\Handler\MigratingSessionHandler;
+use Symfony\Component\HttpFoundation\Session\Storage\MockArraySessionStorage;
 use Symfony\Component\HttpKernel\Kernel;
 use Symfony\Component\HttpKernel\KernelInterface;
 use Symfony\Component\Lock\LockFactory;
@@ -194,10 +196,13 @@ final class CoatcheckBundleTest extends TestCase
             'handler_id' => 'coatcheck://' . Daemon::sharedSocket() . "?prefix=$prefix&ttl=77&timeout=3",
             'storage_factory_id' => 'session.storage.factory.native',
         ]]);
-        $container->get('request_stack')->push(new Request([], [], ['_session_locking' => 'merge']));
+        $id = bin2hex(random_bytes(16));
+        $request = new Request([], [], ['_session_locking' => 'merge']);
+        $request->setSession(new Session(new MockArraySessionStorage()));
+        $request->getSession()->setId($id);
+        $container->get('request_stack')->push($request);
         $handler = $container->get('test.session_handler');
         $handler->open('', 'PHPSESSID');
-        $id = bin2hex(random_bytes(16));
         $holder = self::client();
         $holder->openSession($id, 'holder', prefix: $prefix);
 

@@ -13,8 +13,10 @@ use Coatcheck\Client\Tests\Support\TestEnvironment;
 use Coatcheck\Symfony\Session\CoatcheckSessionHandler;
 use Symfony\Component\HttpFoundation\Request;
 use Symfony\Component\HttpFoundation\RequestStack;
+use Symfony\Component\HttpFoundation\Session\Session;
 use Symfony\Component\HttpFoundation\Session\Storage\Handler\MigratingSessionHandler;
 use Symfony\Component\HttpFoundation\Session\Storage\Handler\NullSessionHandler;
+use Symfony\Component\HttpFoundation\Session\Storage\MockArraySessionStorage;
 
 /**
  * Tests the handler by calling its methods in the same order as PHP's session module.
@@ -187,7 +189,10 @@ final class CoatcheckSessionHandlerTest extends SessionHandlerContract
         $options = ['prefix' => '', 'merge_keys' => 'site, locked'];
         $this->store($encode(['a' => 1]));
         $requests = new RequestStack();
-        $requests->push(new Request([], [], ['_session_locking' => 'merge']));
+        $request = new Request([], [], ['_session_locking' => 'merge']);
+        $request->setSession(new Session(new MockArraySessionStorage()));
+        $request->getSession()->setId($this->id);
+        $requests->push($request);
         $locked = $this->createHandler($options);
         $site = $this->createHandler(['locking' => 'merge'] + $options);
         $route = new CoatcheckSessionHandler(self::client(), $options, $this->log, $requests);

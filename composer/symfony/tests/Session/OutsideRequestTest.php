@@ -4,7 +4,9 @@ declare(strict_types=1);
 
 namespace Coatcheck\Symfony\Tests\Session;
 
+use Coatcheck\Client\Tests\Support\CgiRequest;
 use Coatcheck\Client\Tests\Support\Daemon;
+use Coatcheck\Client\Tests\Support\Ini;
 use Coatcheck\Client\Tests\Support\MemoryLogger;
 use Coatcheck\Client\Tests\Support\ServerProcess;
 use Coatcheck\Client\Tests\Support\TestEnvironment;
@@ -15,12 +17,14 @@ use Symfony\Component\EventDispatcher\EventDispatcher;
 use Symfony\Component\HttpFoundation\Request;
 use Symfony\Component\HttpFoundation\RequestStack;
 use Symfony\Component\HttpFoundation\Response;
+use Symfony\Component\HttpFoundation\Session\Session;
 use Symfony\Component\HttpFoundation\Session\Storage\Handler\RedisSessionHandler;
+use Symfony\Component\HttpFoundation\Session\Storage\MockArraySessionStorage;
 use Symfony\Component\HttpKernel\Controller\ControllerResolver;
 use Symfony\Component\HttpKernel\HttpKernel;
 
 /**
- * Tests a process that reads sessions while its kernel handles no request, such as a WebSocket server.
+ * Tests access to a session outside its visitor's requests, as by a WebSocket server or an admin page.
  */
 final class OutsideRequestTest extends TestCase
 {
@@ -28,6 +32,7 @@ final class OutsideRequestTest extends TestCase
 
     private string $id;
     private RequestStack $requests;
+    private ?ServerProcess $redisServer = null;
 
     protected function setUp(): void
     {
@@ -35,21 +40,14 @@ final class OutsideRequestTest extends TestCase
         $this->requests = new RequestStack();
     }
 
+    protected function tearDown(): void
+    {
+        $this->redisServer = null;
+    }
+
     public function testReadDoesNotLockTheVisitorOut(): void
     {
-        TestEnvironment::requirePhpExtensions('redis');
-        $socket = getenv('COATCHECK_TEST_DIR') . '/sessions-redis.sock';
-        $redisServer = new ServerProcess(['redis-server', '--port', '0', '--unixsocket', $socket, '--save', '', '--dir', dirname($socket)]);
-        Daemon::eventually('redis-server listens', static fn () => @stream_socket_client("unix://$socket") !== false);
-        $redis = new \Redis();
-        $redis->connect($socket);
-        $createRedisHandler = static function () use ($redis): RedisSessionHandler {
-            $handler = new RedisSessionHandler($redis);
-            $handler->open('', 'PHPSESSID');
-            return $handler;
-        };
-
-        foreach (['Redis' => $createRedisHandler, 'coatcheck' => $this->createHandler(...)] as $name => $createHandler) {
+        foreach ($this->createHandlerFactories() as $name => $createHandler) {
             $this->visit($createHandler(), 'first');
             $server = $createHandler();
             self::assertSame('first', $server->read($this->id), $name);
@@ -58,7 +56,81 @@ final class OutsideRequestTest extends TestCase
             self::assertTrue($server->write($this->id, 'online'), $name);
             self::assertSame('online', $this->visit($createHandler(), 'last'), $name);
         }
-        unset($redisServer);
+    }
+
+    public function testExpiredSessionCanBeWrittenAgain(): void
+    {
+        foreach ($this->createHandlerFactories() as $name => $createHandler) {
+            $worker = $createHandler(['ttl' => 1]);
+            $worker->read($this->id);
+            self::assertTrue($worker->write($this->id, 'first'), $name);
+            Daemon::eventually('the session has expired', fn () => $createHandler()->read($this->id) === '');
+            self::assertSame('', $worker->read($this->id), $name);
+            self::assertTrue($worker->write($this->id, 'second'), $name);
+        }
+    }
+
+    public function testMalformedIdIsMissingSession(): void
+    {
+        foreach ($this->createHandlerFactories() as $name => $createHandler) {
+            foreach (['', 'not/an/id'] as $id) {
+                $useId = static fn () => [
+                    $createHandler()->read($id),
+                    $createHandler()->destroy($id),
+                ];
+                self::assertSame(['', true], $useId(), $name);
+                self::assertSame(['', true], $this->handleRequest($useId), $name);
+            }
+        }
+    }
+
+    public function testWriteToMalformedIdIsRejected(): void
+    {
+        $handler = $this->createHandler();
+        self::assertTrue($handler->updateTimestamp('', 'data'));
+        self::assertFalse($handler->write('', 'data'));
+        self::assertSame('invalid_id', $handler->lastError());
+    }
+
+    public function testPageDoesNotLockAnotherVisitorOut(): void
+    {
+        foreach ($this->createHandlerFactories() as $name => $createHandler) {
+            $this->visit($createHandler(), 'first');
+            $page = $createHandler();
+            $read = fn () => [$page->validateId($this->id), $page->read($this->id)];
+            self::assertSame([true, 'first'], $this->handleRequest($read, 'admin'), $name);
+            self::assertSame('first', $this->visit($createHandler(), 'first'), $name);
+            self::assertTrue($this->handleRequest(fn () => $page->write($this->id, 'notified'), 'admin'), $name);
+            self::assertSame('notified', $this->visit($createHandler(), 'last'), $name);
+        }
+    }
+
+    public function testPageNeitherReplacesNewerDataOfAnotherVisitorNorUndoesLogout(): void
+    {
+        $page = $this->createHandler();
+        $read = fn () => $page->read($this->id);
+        $write = fn () => $page->write($this->id, 'stale');
+        $this->visit($this->createHandler(), 'first');
+        $this->handleRequest($read, 'admin');
+        $this->visit($this->createHandler(), 'newer');
+        self::assertFalse($this->handleRequest($write, 'admin'));
+        self::assertSame('newer', $this->handleRequest($read, 'admin'));
+        self::client()->destroySession($this->id, prefix: 'outside');
+        self::assertFalse($this->handleRequest($write, 'admin'));
+        self::assertFalse(self::client()->sessionExists($this->id, 'outside'));
+    }
+
+    public function testPageLocksOnlyTheSessionThatPhpHasStarted(): void
+    {
+        $this->visit($this->createHandler(), 'first');
+        $environment = ['SOCKET' => Daemon::sharedSocket(), 'COATCHECK_TEST_AUTOLOAD' => (string) getenv('COATCHECK_TEST_AUTOLOAD')];
+        $ini = extension_loaded('coatcheck') ? Ini::extension(Daemon::sharedSocket()) : [];
+        $expected = "before: none\nstarted: own\nmigrated: own\nsaved: none\nrestarted: own\nsaved again: none\n";
+        foreach (['', 'decorated-'] as $idPrefix) {
+            $query = ['other' => $this->id, 'id_prefix' => $idPrefix];
+            $response = CgiRequest::start(__DIR__ . '/Fixtures/read_other_session.php', $query, '', $environment, $ini);
+            self::assertSame($expected, $response->body(), $idPrefix);
+        }
     }
 
     public function testWriteDoesNotReplaceNewerData(): void
@@ -115,6 +187,21 @@ final class OutsideRequestTest extends TestCase
         self::assertTrue($server->write($this->id, 'current'));
     }
 
+    public function testPageThatClosesTheHandlerAfterManyReadsSavesItsOwnSession(): void
+    {
+        $page = $this->createHandler();
+        $this->handleRequest(function () use ($page): void {
+            $page->read($this->id);
+            foreach (['a', 'b', 'c'] as $suffix) {
+                $page->read($this->id . $suffix);
+                self::assertTrue($page->write($this->id . $suffix, str_repeat('x', 1_100_000)));
+            }
+            $page->close();
+            self::assertFalse($page->write("{$this->id}a", 'forgotten'));
+            self::assertTrue($page->write($this->id, 'own'));
+        });
+    }
+
     public function testLastWriteWinsIfLockingIsOff(): void
     {
         $server = $this->createHandler(['locking' => false]);
@@ -140,6 +227,24 @@ final class OutsideRequestTest extends TestCase
         }
     }
 
+    /** @return array<string, \Closure> like createHandler(), for Redis as the control and for coatcheck */
+    private function createHandlerFactories(): array
+    {
+        TestEnvironment::requirePhpExtensions('redis');
+        $socket = getenv('COATCHECK_TEST_DIR') . '/' . uniqid('redis') . '.sock';
+        $command = ['redis-server', '--port', '0', '--unixsocket', $socket, '--save', '', '--dir', dirname($socket)];
+        $this->redisServer = new ServerProcess($command);
+        Daemon::eventually('redis-server listens', static fn () => @stream_socket_client("unix://$socket") !== false);
+        $redis = new \Redis();
+        $redis->connect($socket);
+        $createRedisHandler = static function (array $options = []) use ($redis): RedisSessionHandler {
+            $handler = new RedisSessionHandler($redis, $options);
+            $handler->open('', 'PHPSESSID');
+            return $handler;
+        };
+        return ['Redis' => $createRedisHandler, 'coatcheck' => $this->createHandler(...)];
+    }
+
     /** @param array<string, mixed> $options */
     private function createHandler(array $options = []): CoatcheckSessionHandler
     {
@@ -161,14 +266,17 @@ final class OutsideRequestTest extends TestCase
     }
 
     /** Runs $action in a request without a route, and returns its result. */
-    private function handleRequest(\Closure $action): mixed
+    private function handleRequest(\Closure $action, ?string $sessionId = null): mixed
     {
         $controller = static function () use ($action, &$result): Response {
             $result = $action();
             return new Response();
         };
         $kernel = new HttpKernel(new EventDispatcher(), new ControllerResolver(), $this->requests);
-        $kernel->handle(new Request(attributes: ['_controller' => $controller]), catch: false);
+        $request = new Request(attributes: ['_controller' => $controller]);
+        $request->setSession(new Session(new MockArraySessionStorage()));
+        $request->getSession()->setId($sessionId ?? $this->id);
+        $kernel->handle($request, catch: false);
         return $result;
     }
 }

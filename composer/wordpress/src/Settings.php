@@ -79,7 +79,7 @@ final class Settings
         $salt = self::constant('COATCHECK_PREFIX') ?: self::constant('WP_CACHE_KEY_SALT');
         $prefix = self::constant('DB_NAME') . "/$tablePrefix/$salt";
         // Sites that these kept apart on Redis stay apart.
-        $redisPrefix = self::constant('WP_REDIS_PREFIX');
+        $redisPrefix = defined('WP_REDIS_PREFIX') ? self::constant('WP_REDIS_PREFIX') : (getenv('WP_REDIS_PREFIX') ?: '');
         $redisDatabase = (int) self::constant('WP_REDIS_DATABASE');
         return $prefix . ($redisPrefix === '' ? '' : "/$redisPrefix") . ($redisDatabase === 0 ? '' : "@$redisDatabase");
     }

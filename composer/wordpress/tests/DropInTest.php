@@ -141,6 +141,19 @@ final class DropInTest extends CacheTestCase
         }
     }
 
+    /** These are the outcomes of redis-cache 2.6.3. */
+    public function testRedisPrefixFallsBackToEnvironment(): void
+    {
+        $this->dropIn->install();
+        $live = ['WP_REDIS_PREFIX' => 'live'];
+        $staging = ['WP_REDIS_PREFIX' => 'staging'];
+        $this->runScenario('set', environment: $live);
+        self::assertSame([false, false], $this->runScenario('get', environment: $staging));
+        self::assertSame([false, false], $this->runScenario('get', constants: ['WP_REDIS_PREFIX' => ''], environment: $live));
+        self::assertSame(['value', 'value'], $this->runScenario('get', constants: $live, environment: $staging));
+        self::assertSame(['value', 'value'], $this->runScenario('get', environment: $live + ['WP_REDIS_DATABASE' => '2']));
+    }
+
     public function testPrefixConstantReplacesSalt(): void
     {
         copy(self::SOURCE, $this->dropIn->target);
@@ -150,8 +163,13 @@ final class DropInTest extends CacheTestCase
     }
 
     /** @param array<string, mixed> $constants wp-config.php constants */
-    private function runScenario(string $scenario, ?string &$log = null, array $constants = [], string $disabledFunctions = ''): mixed
-    {
+    private function runScenario(
+        string $scenario,
+        ?string &$log = null,
+        array $constants = [],
+        string $disabledFunctions = '',
+        array $environment = [],
+    ): mixed {
         $wordpress = getenv('COATCHECK_TEST_WORDPRESS') ?: '/usr/share/wordpress';
         if (!is_file("$wordpress/wp-includes/cache.php") && getenv('CI') === false) {
             self::markTestSkipped('WordPress is not installed: run tools/dev/install.sh test');
@@ -168,7 +186,7 @@ final class DropInTest extends CacheTestCase
                 'COATCHECK_DSN' => $this->socket, 'PATH' => (string) getenv('PATH'),
                 'TEST_CONSTANTS' => (string) json_encode($constants + ['DB_NAME' => $this->prefix]),
                 'COATCHECK_TEST_WORDPRESS' => $wordpress,
-            ],
+            ] + $environment,
         );
         $output = (string) stream_get_contents($pipes[1]);
         $log = (string) stream_get_contents($pipes[2]);

@@ -21,11 +21,21 @@ final class RequestTracker
 
     public function __construct(Application $app)
     {
+        if (PHP_SAPI !== 'cli') {
+            return;
+        }
         $beginRequest = function (): void {
             $this->isHandlingRequest = true;
         };
         // The pipeline resolves its middleware for every request, and global middleware precedes routing.
-        $app->beforeResolving(StartSession::class, $beginRequest);
+        $app->resolving(StartSession::class, $beginRequest);
+        // Only this hook sees an existing singleton. Given a class, it would autoload every service name.
+        $app->beforeResolving(static function (mixed $service) use ($beginRequest): void {
+            $isLoadedClass = is_string($service) && class_exists($service, autoload: false);
+            if ($isLoadedClass && is_a($service, StartSession::class, allow_string: true)) {
+                $beginRequest();
+            }
+        });
         $app->make('events')->listen(RouteMatched::class, $beginRequest);
         $app->terminating(function (): void {
             $this->isHandlingRequest = false;

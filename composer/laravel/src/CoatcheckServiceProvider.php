@@ -15,6 +15,7 @@ use Coatcheck\Laravel\RateLimiting\AtomicRateLimiter;
 use Coatcheck\Laravel\Session\CoatcheckSessionHandler;
 use Coatcheck\Laravel\Session\CurrentRequest;
 use Coatcheck\Laravel\Session\DefaultPrefix;
+use Coatcheck\Laravel\Session\HandlerRegistry;
 use Coatcheck\Laravel\Session\Labeler;
 use Coatcheck\Laravel\Session\Payload;
 use Coatcheck\Laravel\Session\RequestTracker;
@@ -27,6 +28,7 @@ use Illuminate\Foundation\Http\Events\RequestHandled;
 use Illuminate\Routing\Route;
 use Illuminate\Session\SessionManager;
 use Illuminate\Support\ServiceProvider;
+use Mockery\LegacyMockInterface;
 
 /**
  * Registers the `coatcheck` cache and session drivers and a default `coatcheck` cache store.
@@ -54,19 +56,29 @@ final class CoatcheckServiceProvider extends ServiceProvider
         );
         // Not a service, so that Octane's clones of the application share it.
         $tracker = new RequestTracker($this->app);
+        $this->app->instance(HandlerRegistry::class, new HandlerRegistry());
         $this->app->singleton(
             CoatcheckSessionHandler::class,
-            static fn ($app) => self::createSessionHandler($app, $labeler, $tracker),
+            static fn ($app) => self::resolveSessionHandler($app, $labeler, $tracker),
         );
         $this->app->bindIf(SchedulerMutex::class, EventMutex::class);
         // Laravel rebinds the driver closures to its managers, so they must not be static.
-        $this->callAfterResolving('cache', static function (CacheManager $cache): void {
+        $addCacheDriver = static function (mixed $cache): void {
+            if (!$cache instanceof CacheManager || $cache instanceof LegacyMockInterface) {
+                return; // a test double from Cache::swap() or Cache::shouldReceive()
+            }
             $cache->extend('coatcheck', function ($app, array $settings) {
                 return CoatcheckServiceProvider::createRepository($app, $settings);
             });
-        });
+        };
+        $this->callAfterResolving('cache', $addCacheDriver);
+        // stancl/tenancy creates managers of its own, which have only Laravel's drivers.
+        $this->callAfterResolving('globalCache', $addCacheDriver);
+        $this->app->rebinding('cache', static fn ($app, $cache) => $addCacheDriver($cache));
         $this->callAfterResolving('session', static function (SessionManager $sessions): void {
             $sessions->extend('coatcheck', function ($app) {
+                // After forgetDrivers(), the settings may be another tenant's.
+                $app->forgetInstance(CoatcheckSessionHandler::class);
                 return $app->make(CoatcheckSessionHandler::class);
             });
         });
@@ -82,11 +94,7 @@ final class CoatcheckServiceProvider extends ServiceProvider
         }
         Contention::register($this->app);
         $this->app->booted(WorkerHooks::register(...));
-        $this->app->terminating(function (): void {
-            if ($this->app->resolved(CoatcheckSessionHandler::class)) {
-                $this->app->make(CoatcheckSessionHandler::class)->endRequest();
-            }
-        });
+        $this->app->terminating($this->app->make(HandlerRegistry::class)->endRequest(...));
         $this->app->make('events')->listen(RequestHandled::class, static function (RequestHandled $event): void {
             $session = $event->request->hasSession() ? $event->request->session() : null;
             if ($session?->getHandler() instanceof CoatcheckSessionHandler) {
@@ -131,7 +139,7 @@ final class CoatcheckServiceProvider extends ServiceProvider
         return $repository;
     }
 
-    private static function createSessionHandler(mixed $app, Labeler $labeler, RequestTracker $tracker): CoatcheckSessionHandler
+    private static function resolveSessionHandler(mixed $app, Labeler $labeler, RequestTracker $tracker): CoatcheckSessionHandler
     {
         $config = $app->make('config');
         $settings = $config->get('coatcheck.session', []);
@@ -139,16 +147,16 @@ final class CoatcheckServiceProvider extends ServiceProvider
         $settings['ttl'] = max(1, 60 * $config->get('session.lifetime', 120));
         $settings['label_key'] = $labeler->keyPath();
         $settings['merge_keys'] = SessionOptions::joinMergeKeys(Payload::BOOKKEEPING_KEYS, $settings['merge_keys'] ?? []);
-        return new CoatcheckSessionHandler(
+        $settings['serialization'] = $config->get('session.serialization', 'php');
+        $settings['encrypter'] = $config->get('session.encrypt') ? $app->make('encrypter') : null;
+        $createHandler = static fn () => new CoatcheckSessionHandler(
             $app->make(ClientRegistry::class)->get(),
             new SessionOptions(array_intersect_key($settings, SessionOptions::DEFAULTS)),
             new CurrentRequest($settings['read_only'] ?? [], $settings['merge'] ?? [], $tracker),
             $app->make('log'),
-            new Payload(
-                $config->get('session.serialization', 'php'),
-                $config->get('session.encrypt') ? $app->make('encrypter') : null,
-            ),
+            new Payload($settings['serialization'], $settings['encrypter']),
             $labeler,
         );
+        return $app->make(HandlerRegistry::class)->selectHandler($settings, $createHandler);
     }
 }

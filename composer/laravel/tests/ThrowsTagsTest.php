@@ -32,6 +32,7 @@ final class ThrowsTagsTest extends TestCase
         'CurrentRequest' => ['__construct', 'isAbsent', 'isReadOnly', 'usesMergeMode', 'session'],
         'DefaultPrefix' => ['derive'],
         'FlushesLocks' => ['hasSeparateLockStore'],
+        'HandlerRegistry' => ['__construct', 'selectHandler', 'endRequest'],
         'Labeler' => ['__construct', 'formatId', 'keyPath', 'find'],
         'LimiterTrait' => ['sleep'],
         'LockWaited' => ['__construct'],

@@ -387,7 +387,7 @@ final class ManagedSession
                     return $resolution === [] ? $response['revision'] : $this->revision;
                 }
             } catch (RefusedException $rejection) {
-                $conflict = $rejection->getReason() === 'conflict' ? $rejection : throw $rejection;
+                $conflict = $rejection->getReason() === Reason::CONFLICT ? $rejection : throw $rejection;
             }
             $resolution = $resolve === null ? null : $this->fetchResolution($resolve);
         } while ($resolution !== null);

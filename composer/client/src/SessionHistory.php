@@ -79,7 +79,7 @@ final class SessionHistory
         return ExceptionFactory::create(
             RefusedException::class,
             'this process has read too many other sessions since this one; read it again before changing it',
-            ['reason' => 'forgotten'],
+            ['reason' => Reason::FORGOTTEN],
         );
     }
 

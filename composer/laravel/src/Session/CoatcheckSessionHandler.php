@@ -7,10 +7,12 @@ namespace Coatcheck\Laravel\Session;
 use Coatcheck\BusyException;
 use Coatcheck\Client\ClientInterface;
 use Coatcheck\Client\ManagedSession;
+use Coatcheck\Client\Reason;
 use Coatcheck\Client\SessionHandle;
 use Coatcheck\Client\SessionHistory;
 use Coatcheck\Client\SessionLockState;
 use Coatcheck\Client\SessionOptions;
+use Coatcheck\Client\SessionParams;
 use Coatcheck\Client\UserSessions;
 use Coatcheck\Exception as CoatcheckException;
 use Coatcheck\RefusedException;
@@ -103,7 +105,7 @@ final class CoatcheckSessionHandler implements \SessionHandlerInterface, Existen
      */
     public function validateId(string $id): bool
     {
-        return preg_match('/^[A-Za-z0-9,-]{1,256}$/D', $id) === 1 && $this->client->sessionExists($id, $this->options->prefix);
+        return SessionParams::isValidId($id) && $this->client->sessionExists($id, $this->options->prefix);
     }
 
     /**
@@ -304,10 +306,10 @@ final class CoatcheckSessionHandler implements \SessionHandlerInterface, Existen
                 },
             );
         } catch (RefusedException $e) {
-            if ($e->getReason() === 'destroyed' && !$this->isOutsideRequest($session)) {
+            if ($e->getReason() === Reason::DESTROYED && !$this->isOutsideRequest($session)) {
                 $this->isStale[$session->id] = true;
             }
-            if ($e->getReason() === 'full' || !$this->payload->equalsExceptBookkeeping($data, $session->data())) {
+            if ($e->getReason() === Reason::FULL || !$this->payload->equalsExceptBookkeeping($data, $session->data())) {
                 $this->reportRejectedWrite($session->id, $e);
                 return false;
             }

@@ -4,6 +4,7 @@ declare(strict_types=1);
 
 namespace Coatcheck\Laravel\Session;
 
+use Coatcheck\Client\Process;
 use Illuminate\Foundation\Application;
 use Illuminate\Routing\Events\RouteMatched;
 use Illuminate\Session\Middleware\StartSession;
@@ -44,6 +45,6 @@ final class RequestTracker
 
     public function isHandlingRequest(): bool
     {
-        return PHP_SAPI !== 'cli' || $this->isHandlingRequest;
+        return !Process::isCli() || $this->isHandlingRequest;
     }
 }

@@ -2,7 +2,6 @@ package store
 
 import (
 	"iter"
-	"math/rand/v2"
 	"sync/atomic"
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
@@ -157,10 +156,10 @@ func (e *evictor) drawShards(t *tenant) iter.Seq[*shard] {
 				total += weights[i]
 			}
 		}
-		random := rand.NewPCG(uint64(e.header.Now), t.evictionSamples.Add(1))
 		for total > 0 {
+			random := splitMix64(t.shardDraws.Add(1))
 			drawn := 0
-			for offset := random.Uint64() % total; offset >= weights[drawn]; drawn++ {
+			for offset := random % total; offset >= weights[drawn]; drawn++ {
 				offset -= weights[drawn]
 			}
 			if !yield(&t.shards[drawn]) {
@@ -250,11 +249,17 @@ func (r recency) isBefore(other recency) bool {
 	return r.revision < other.revision
 }
 
-// randomIndex returns a pseudorandom number in [0, n). A per-shard xorshift generator (Marsaglia,
-// 2003) keeps eviction deterministic.
+// randomIndex returns a pseudorandom number in [0, n).
 func (sh *shard) randomIndex(n int) int {
-	sh.randomState ^= sh.randomState << 13
-	sh.randomState ^= sh.randomState >> 7
-	sh.randomState ^= sh.randomState << 17
-	return int(sh.randomState % uint64(n))
+	sh.randomState++
+	return int(splitMix64(sh.randomState) % uint64(n))
+}
+
+// splitMix64 returns the nth output of the SplitMix64 generator (Steele, Lea and Flood, 2014). Its only
+// state is a counter, which keeps eviction deterministic.
+func splitMix64(n uint64) uint64 {
+	z := n * 0x9e3779b97f4a7c15
+	z = (z ^ z>>30) * 0xbf58476d1ce4e5b9
+	z = (z ^ z>>27) * 0x94d049bb133111eb
+	return z ^ z>>31
 }

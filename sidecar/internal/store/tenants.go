@@ -20,8 +20,8 @@ type tenant struct {
 	oldestUse [command.SessionClassCount][command.Shards]atomic.Int64
 	// evictableCounts holds the number of evictable values in each shard, for the same reason.
 	evictableCounts [command.Shards]atomic.Int64
-	// evictionSamples counts the searches for a value to evict, and gives each a seed of its own.
-	evictionSamples atomic.Uint64
+	// shardDraws is the state of the generator that selects shards for eviction.
+	shardDraws atomic.Uint64
 }
 
 // tenantSet is immutable. Adding a tenant replaces the set, so lookups need no mutex.

@@ -22,7 +22,7 @@ final class RequestTracker
 
     public function __construct(Application $app)
     {
-        if (PHP_SAPI !== 'cli') {
+        if (!Process::isCli()) {
             return;
         }
         $beginRequest = function (): void {

@@ -1,11 +1,14 @@
 package harness
 
 import (
+	"fmt"
 	"maps"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/pelletier/go-toml/v2"
 )
@@ -63,6 +66,22 @@ func (d *Daemon) Reporters() []*Daemon {
 		return d.Cluster.Servers
 	}
 	return []*Daemon{d}
+}
+
+// AwaitReplication waits until all servers charge the new sessions and unevictable values to their limits.
+func (d *Daemon) AwaitReplication() {
+	d.t.Helper()
+	if !d.Differs("Memory") {
+		return
+	}
+	Eventually(d.t, 30*time.Second, "the servers hold the same entries", func() (bool, string) {
+		var holdings [][2]float64
+		for _, server := range d.Cluster.Servers {
+			holdings = append(holdings, [2]float64{server.Metric("coatcheck_sessions"), server.Metric("coatcheck_memory_unevictable_bytes")})
+		}
+		distinct := slices.Compact(holdings)
+		return len(distinct) == 1, fmt.Sprint(distinct)
+	})
 }
 
 // Differs reports whether d is an agent, whose outcome differs as the cluster guide says in the

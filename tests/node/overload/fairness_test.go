@@ -268,11 +268,15 @@ func TestFairness_ExpensiveRequestsDoNotStallOtherClients(t *testing.T) {
 			// An agent notices a disconnect only when it replies, and would carry its backlog into the next case.
 			payload = append(payload, encodeCommands("ECHO "+strings.Repeat("x", 64<<10))...)
 		}
+		limit := max(maxSlowdown*baseline, minLatencyLimit)
+		if name == "RENAME" && d.Differs("Large writes") {
+			limit = maxWallTime
+		}
 		t.Run(name, func(t *testing.T) {
 			defer startFlood(t, d, socket, 1, preamble, payload)()
 			latency := measureMedianCycle(t, d, visitor)
 			t.Logf("median latency %v, %.1f times the baseline", latency.Round(time.Microsecond), float64(latency)/float64(baseline))
-			if latency > max(maxSlowdown*baseline, minLatencyLimit) {
+			if latency > limit {
 				t.Errorf("latency exceeds the limit; baseline is %v", baseline)
 			}
 		})

@@ -159,6 +159,7 @@ func TestRegenerate_AtMemoryLimitKeepsSession(t *testing.T) {
 			if _, err := s.Call("session.import", "id", fmt.Sprint(i), "data", make([]byte, size), "ttl_ms", 600_000); err != nil {
 				size /= 2
 			}
+			s.AwaitReplication()
 			evicted := harness.Field(t, s.MustCall("server.status"), "evicted_sessions")
 			require(t, evicted == int64(0), "imports have evicted %v sessions instead of failing", evicted)
 		}

@@ -178,6 +178,7 @@ func checkTenantLimit(t *testing.T, pace *harness.Pace) {
 	if !strings.Contains(e.Message, "the tenant's memory_limit") {
 		t.Errorf("error does not name the tenant's limit: %s", e.Message)
 	}
+	d.AwaitReplication()
 	if reply := redis.DoString("SET", "k", string(randomBytes(20_000))); !strings.HasPrefix(reply, "-OOM") || !strings.Contains(reply, "the tenant's memory_limit") {
 		t.Errorf("SET = %.200s, want OOM naming the tenant's limit", reply)
 	}

@@ -157,11 +157,19 @@ final class ManagedSession
     public function reopen(?string $locking): SessionOpenResult
     {
         $revision = $this->revision;
+        $fencingToken = $this->fencingToken;
         $opened = $this->open($locking);
-        if ($revision !== 0 && !$opened->isFound) {
-            $this->release();
-            $this->discardFencingToken();
-            $this->revision = $revision;
+        $mayHaveEnded = $revision !== 0 && $opened->revision !== $revision;
+        try {
+            if ($mayHaveEnded && $opened->isFound) {
+                $mayHaveEnded = $this->wasDestroyedSince($revision, $fencingToken);
+            }
+        } finally {
+            if ($mayHaveEnded) {
+                $this->release();
+                $this->discardFencingToken();
+                $this->revision = $revision;
+            }
         }
         return $opened;
     }
@@ -270,7 +278,7 @@ final class ManagedSession
         bool $isBookkeeping = false,
         ?\Closure $resolve = null,
     ): void {
-        $isTouch = $this->isUnchanged($data);
+        $isTouch = $this->hasBase() && $this->isUnchanged($data);
         $params = $this->commitParams($isTouch ? null : $data, $label, $release);
         if ($isTouch) {
             $onDemand = ['data' => $data];
@@ -410,6 +418,19 @@ final class ManagedSession
         $stored = $this->client->openSession($this->id, prefix: $this->options->prefix);
         $resolution = $stored->isFound ? $resolve($stored->data) : null;
         return $resolution === null ? null : $resolution + ['revision' => $stored->revision];
+    }
+
+    /** Tells a changed session from a new one with the same ID, by touching it on behalf of an earlier read. */
+    private function wasDestroyedSince(int $revision, int $fencingToken): bool
+    {
+        $touch = ['revision' => $revision, 'fencing_token' => $fencingToken] + $this->commitParams(null, null, release: false);
+        unset($touch['token']);
+        try {
+            $this->client->call('session.commit', $touch);
+            return false;
+        } catch (RefusedException $rejection) {
+            return $rejection->getReason() === Reason::DESTROYED ? true : throw $rejection;
+        }
     }
 
     private function mayBeLocked(): bool

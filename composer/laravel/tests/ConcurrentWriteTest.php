@@ -102,17 +102,18 @@ final class ConcurrentWriteTest extends DifferentialTestCase
         self::assertSame([], $this->show('note', 'seen', 'status'));
     }
 
-    public function testLateWriteCanReflashAMessageThatAPollHasAged(): void
+    public function testLateReflashDoesNotRestoreAWithdrawnVerification(): void
     {
-        $this->assertOnBothDrivers([['status' => 'paid'], []], function (): array {
+        $this->assertOnBothDrivers(false, function (): bool {
             $this->request(function (Store $session): void {
-                $session->flash('status', 'paid');
+                $session->put('reset_user', 'attacker');
+                $session->flash('verified', true);
                 $session->save();
-                $this->request(static fn (Store $poll) => $poll->put('last_seen', 1));
+                $this->request(static fn (Store $other) => $other->put('reset_user', 'victim'));
                 $session->reflash();
                 $session->put('order', 7);
             });
-            return [$this->show('status'), $this->show('status')];
+            return $this->show('reset_user', 'verified') === ['reset_user' => 'victim', 'verified' => true];
         });
     }
 
@@ -155,6 +156,32 @@ final class ConcurrentWriteTest extends DifferentialTestCase
         $action();
         self::assertSame([], $this->show('user'));
         self::assertStringContainsString('"reason":"destroyed"', $this->log->lines[0]);
+    }
+
+    public function testStartingAgainDoesNotUndoLogoutAlthoughTheIdIsInUseAgain(): void
+    {
+        $this->request(function (Store $stream): void {
+            $stream->put('user', 1);
+            $stream->save();
+            $this->request(static fn (Store $session) => $session->invalidate());
+            $this->show();
+            $stream->start();
+            $stream->save();
+            $stream->start();
+        });
+        self::assertSame([], $this->show('user'));
+        self::assertStringContainsString('"reason":"destroyed"', $this->log->lines[0]);
+    }
+
+    public function testWritingNothingToAnUnreadSessionLogsItsVisitorOut(): void
+    {
+        foreach (['', serialize([])] as $data) {
+            $this->assertOnBothDrivers([], function () use ($data): array {
+                $this->request(static fn (Store $session) => $session->put('user', 1));
+                $this->createNextHost()->make('session')->driver()->getHandler()->write($this->id, $data);
+                return $this->show('user');
+            });
+        }
     }
 
     public function testSecondSaveDoesNotStoreARejectedWrite(): void
@@ -241,14 +268,14 @@ final class ConcurrentWriteTest extends DifferentialTestCase
         self::assertSame([], $this->log->lines);
     }
 
-    public function testMissingIdIsAMissingSession(): void
+    public function testMissingOrMalformedIdIsAMissingSession(): void
     {
-        $this->assertOnBothDrivers(['', ''], fn () => $this->request(static function (Store $session): array {
-            $handler = $session->getHandler();
-            $handler->destroy(null);
-            $handler->destroy('');
-            return [$handler->read(null), $handler->read('')];
-        }));
+        foreach ([null, '', 'not an ID'] as $id) {
+            $this->assertOnBothDrivers('', fn () => $this->request(static function (Store $session) use ($id): string {
+                $session->getHandler()->destroy($id);
+                return $session->getHandler()->read($id);
+            }));
+        }
     }
 
     public function testWorkerStartsAnExpiredSessionAfresh(): void

@@ -59,6 +59,7 @@ abstract class SessionHandlerContract extends TestCase
         self::assertEqualsWithDelta(500_000, self::client()->sessions($this->id)[0]['ttl_ms'], 60_000);
         self::assertFalse($this->isLocked());
 
+        $handler = $this->createHandler(['ttl' => 500]);
         $this->store('data', 0.3);
         $handler->read($this->id);
         self::client()->call('session.force_release', ['id' => $this->id]); // lets it expire

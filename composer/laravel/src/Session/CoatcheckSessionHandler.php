@@ -109,14 +109,14 @@ final class CoatcheckSessionHandler implements \SessionHandlerInterface, Existen
     }
 
     /**
-     * @param string|null $id may be missing, because applications take it from a user's record
+     * @param string|null $id may be missing or malformed, because applications take it from a user's record
      *
      * @throws BusyException if the lock wait times out and lock_failure is "fail"
      * @throws CoatcheckException if the request fails
      */
     public function read(?string $id): string
     {
-        if ($id === null || $id === '') {
+        if ($id === null || !SessionParams::isValidId($id)) {
             return '';
         }
         if ($this->hasRequestEnded) {
@@ -178,7 +178,7 @@ final class CoatcheckSessionHandler implements \SessionHandlerInterface, Existen
     /** @throws CoatcheckException if the request fails */
     public function destroy(?string $id): bool
     {
-        if ($id === null || $id === '') {
+        if ($id === null || !SessionParams::isValidId($id)) {
             return true;
         }
         $session = $this->sessions[$id] ?? $this->history->find($id) ?? $this->createSession($id);

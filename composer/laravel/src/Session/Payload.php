@@ -145,14 +145,8 @@ final class Payload
                 $result[$key] = $value;
             }
         }
-        $flashedKeys = Arr::get($after, '_flash.old', []);
-        foreach ($flashedKeys as $key) {
-            $isReflashed = Arr::has($after, $key) && !Arr::has($result, $key);
-            if ($isReflashed) {
-                Arr::set($result, $key, Arr::get($after, $key));
-            }
-        }
-        $result['_flash']['old'] = array_values(array_unique([...Arr::get($target, '_flash.old', []), ...$flashedKeys]));
+        $flashedKeys = [...Arr::get($target, '_flash.old', []), ...Arr::get($after, '_flash.old', [])];
+        $result['_flash']['old'] = array_values(array_unique($flashedKeys));
         return $result;
     }
 

@@ -33,7 +33,7 @@ func (s *migrationOptions) addFlags(cmd *cobra.Command) {
 	s.register(cmd)
 	s.php.Format = migrate.Native
 	flags := cmd.Flags()
-	flags.Var(&s.php.Format, "format", "`NAME` of the software that manages the sessions: php, laravel or symfony")
+	flags.Var(&s.php.Format, "format", "`NAME` of the software that manages the sessions: php, laravel, symfony or magento")
 	flags.StringVar(&s.php.User, "user", "www-data", "`NAME` or UID of the user that runs PHP")
 	flags.DurationVar(&s.php.Lifetime, "lifetime", 0, "the site's session lifetime, for files and keys without a TTL (default 24m, or 2h for Laravel)")
 	flags.StringVar(&s.stateDir, "state-dir", "", "`DIRECTORY` that records earlier runs (default $XDG_STATE_HOME/coatcheck or ~/.local/state/coatcheck)")
@@ -43,7 +43,7 @@ func (s *migrationOptions) addFlags(cmd *cobra.Command) {
 // used a directory is expected to keep it in session.save_path. The framework packages never
 // derive their prefix from a directory.
 func (s *migrationOptions) resolvePrefix(cmd *cobra.Command, addresses ...string) (string, error) {
-	if s.php.Format != migrate.Native {
+	if s.php.Format == migrate.Laravel || s.php.Format == migrate.Symfony {
 		if s.prefix == "" || cmd.Flags().Changed("save-path") {
 			return "", errors.New("name the application's session namespace in coatcheck with --prefix alone, such as --prefix shop")
 		}
@@ -202,7 +202,7 @@ func (i *importer) printSettings(out io.Writer, prefix string) {
 	var place, socket string
 	var lines []string
 	switch i.php.Format {
-	case migrate.Native:
+	case migrate.Native, migrate.Magento:
 		place = "php.ini, and wherever the pool or the application overrides them"
 		socket = "coatcheck.socket = %q"
 		lines = []string{
@@ -225,8 +225,20 @@ func (i *importer) printSettings(out io.Writer, prefix string) {
 	if i.socket != config.Default().Socket {
 		lines = append(lines, fmt.Sprintf(socket, i.socket))
 	}
+	if i.php.Format == migrate.Magento {
+		lifetime := cmp.Or(i.php.Lifetime, magentoCookieLifetime)
+		lines = append(lines, fmt.Sprintf("session.gc_maxlifetime = %.0f", lifetime.Seconds()), "", magentoInstructions)
+	}
 	fmt.Fprintf(out, "Settings for %s:\n\n%s\n\n", place, strings.Join(lines, "\n"))
 }
+
+// magentoCookieLifetime is Magento's default, which its Redis handler uses in place of PHP's setting.
+const magentoCookieLifetime = time.Hour
+
+const magentoInstructions = `session.gc_maxlifetime must be at least the shop's longest cookie lifetime.
+Magento: also remove the 'session' entry from app/etc/env.php.
+OpenMage: also set <session_save> to coatcheck in app/etc/local.xml. It uses its
+own var/session as session.save_path, so import with that path as --save-path.`
 
 // waitForCutover returns once a PHP request is blocked waiting for the final pass.
 func waitForCutover(ctx context.Context, job *migrate.Import) error {

@@ -9,6 +9,8 @@ type SessionImport struct {
 	TTLMillis int64  `cbor:"3,keyasint,omitzero"`
 	// Remove undoes an earlier import, because the other handler no longer has the session.
 	Remove bool `cbor:"4,keyasint,omitzero"`
+	// IsLatest replaces an earlier import even if that expires later.
+	IsLatest bool `cbor:"5,keyasint,omitzero"`
 }
 
 // Op implements Command.

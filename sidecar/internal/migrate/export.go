@@ -64,7 +64,7 @@ func (e *Export) applyVersion(ctx context.Context, s store.ExportedSession) erro
 		// The version that was imported is not newer, even if it has the longer lifetime.
 		e.Outcomes[Newer]++
 	default:
-		if err := e.to.Put(ctx, Session{s.ID, s.Data, expires}); err != nil {
+		if err := e.to.Put(ctx, Session{ID: s.ID, Data: s.Data, Expires: expires}); err != nil {
 			return err
 		}
 		e.Outcomes[Copied]++

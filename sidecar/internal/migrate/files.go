@@ -269,7 +269,7 @@ func (f *fileStore) readFile(ctx context.Context, id string, skipped Tally) (*Se
 	if err != nil {
 		return nil, err
 	}
-	return &Session{id, data, expires}, nil
+	return &Session{ID: id, Data: data, Expires: expires}, nil
 }
 
 func lockShared(ctx context.Context, file *os.File, timeout time.Duration) error {

@@ -21,6 +21,7 @@ const (
 	Native  Format = "php"     // the files, phpredis and php-memcached save handlers
 	Laravel Format = "laravel" // the file, redis and memcached drivers
 	Symfony Format = "symfony" // NativeFileSessionHandler, RedisSessionHandler, MemcachedSessionHandler
+	Magento Format = "magento" // the Redis handler of Magento and OpenMage, and otherwise like Native
 )
 
 // keyPrefixes holds the default key prefixes of each format.
@@ -28,6 +29,7 @@ var keyPrefixes = map[Format]struct{ redis, memcached string }{
 	Native:  {"PHPREDIS_SESSION:", "memc.sess.key."},
 	Laravel: {},
 	Symfony: {"sf_s", "sf2s"},
+	Magento: {"sess_", "memc.sess.key."},
 }
 
 func (f *Format) String() string { return string(*f) }
@@ -38,7 +40,7 @@ func (*Format) Type() string { return "format" }
 // Set implements pflag.Value.
 func (f *Format) Set(name string) error {
 	if _, ok := keyPrefixes[Format(name)]; !ok {
-		return errors.New("expected php, laravel or symfony")
+		return errors.New("expected php, laravel, symfony or magento")
 	}
 	*f = Format(name)
 	return nil
@@ -133,9 +135,9 @@ func (p PHP) decodeItem(id string, value []byte, expires time.Time, isSerialized
 	case expires.IsZero() && p.Lifetime == 0:
 		skipped[UnknownLifetime]++
 	case expires.IsZero():
-		return &Session{id, data, time.Now().Add(p.Lifetime)}
+		return &Session{ID: id, Data: data, Expires: time.Now().Add(p.Lifetime)}
 	default:
-		return &Session{id, data, expires}
+		return &Session{ID: id, Data: data, Expires: expires}
 	}
 	return nil
 }

@@ -96,7 +96,7 @@ func (i *Import) copySession(ctx context.Context, s Session, outcomes Tally) err
 	previous, wasSent := i.sent[s.ID]
 	ttl := time.Until(s.Expires)
 	switch {
-	case wasSent && previous.hash == current.hash && current.expires.Sub(previous.expires) < expiryTolerance:
+	case wasSent && previous.hash == current.hash && current.expires.Sub(previous.expires).Abs() < expiryTolerance:
 		outcomes[Unchanged]++
 		return nil
 	case ttl < expiryTolerance: // the daemon may already have dropped its tombstone
@@ -107,7 +107,7 @@ func (i *Import) copySession(ctx context.Context, s Session, outcomes Tally) err
 		return nil
 	}
 	i.History.entries[s.ID] = struct{}{} // first, because a failed request may have been applied
-	outcome, err := i.send(ctx, s.ID, "data", append([]byte{}, s.Data...), "ttl_ms", ttl.Milliseconds())
+	outcome, err := i.send(ctx, s.ID, "data", append([]byte{}, s.Data...), "ttl_ms", ttl.Milliseconds(), "latest", s.IsLatest)
 	if e, ok := errors.AsType[*wire.Error](err); ok && e.Code == wire.TooLarge {
 		outcomes[TooLarge]++
 		return nil

@@ -19,6 +19,8 @@ type Session struct {
 	ID      string
 	Data    []byte
 	Expires time.Time
+	// IsLatest makes the session replace an earlier import, even one that expires later.
+	IsLatest bool
 }
 
 // Store is an external session store.

@@ -20,6 +20,12 @@ type redisStore struct {
 // scanCount is the COUNT hint for SCAN.
 const scanCount = 1000
 
+// The replies of PTTL that are not durations.
+const (
+	persistentKeyTTL = -1
+	missingKeyTTL    = -2
+)
+
 func (r *redisStore) String() string {
 	o := r.client.Options()
 	return fmt.Sprintf("Redis at %s, database %d, key prefix %q", o.Addr, o.DB, r.prefix)
@@ -40,14 +46,8 @@ func (r *redisStore) Each(ctx context.Context, skipped Tally, visit func(Session
 		for _, key := range keys {
 			ids = append(ids, strings.TrimPrefix(key, r.prefix))
 		}
-		sessions, err := r.readSessions(ctx, ids, skipped)
-		if err != nil {
+		if err := r.readSessions(ctx, ids, skipped, visit); err != nil {
 			return err
-		}
-		for _, s := range sessions {
-			if err := visit(s); err != nil {
-				return err
-			}
 		}
 		if next == 0 {
 			return nil
@@ -61,13 +61,13 @@ func escapeGlob(text string) string {
 	return strings.NewReplacer(`\`, `\\`, `*`, `\*`, `?`, `\?`, `[`, `\[`).Replace(text)
 }
 
-// readSessions fetches the given sessions, omitting missing ones. PTTL must precede GET: a
-// concurrent write then makes the session appear older than it is, and the next pass copies it
-// again.
-func (r *redisStore) readSessions(ctx context.Context, ids []string, skipped Tally) ([]Session, error) {
+// readSessions visits those of the given sessions that exist, and decompresses one at a time. PTTL
+// must precede GET: a concurrent write then makes the session appear older than it is, and the next
+// pass copies it again.
+func (r *redisStore) readSessions(ctx context.Context, ids []string, skipped Tally, visit func(Session) error) error {
 	ids, err := r.dropOversized(ctx, ids, skipped)
 	if err != nil {
-		return nil, err
+		return err
 	}
 	ttls := make([]*redis.DurationCmd, len(ids))
 	data := make([]*redis.StringCmd, len(ids))
@@ -75,9 +75,12 @@ func (r *redisStore) readSessions(ctx context.Context, ids []string, skipped Tal
 	_, err = r.client.Pipelined(ctx, func(p redis.Pipeliner) error {
 		for i, id := range ids {
 			ttls[i] = p.PTTL(ctx, r.prefix+id)
-			if r.php.isSessionID(id) {
+			switch {
+			case r.php.Format == Magento:
+				data[i] = p.HGet(ctx, r.prefix+id, magentoDataField)
+			case r.php.isSessionID(id):
 				data[i] = p.Get(ctx, r.prefix+id)
-			} else { // usually a cache entry, which may be large
+			default: // usually a cache entry, which may be large
 				data[i] = p.GetRange(ctx, r.prefix+id, 0, headSize-1)
 			}
 		}
@@ -85,12 +88,12 @@ func (r *redisStore) readSessions(ctx context.Context, ids []string, skipped Tal
 	})
 	// Pipelined returns only the first error, so each reply is checked again below.
 	if err != nil && !isNoSession(err) {
-		return nil, fmt.Errorf("read sessions: %w", err)
+		return fmt.Errorf("read sessions: %w", err)
 	}
-	var found []Session
 	for i, id := range ids {
 		b, err := data[i].Bytes()
-		if errors.Is(err, redis.Nil) {
+		isHashWithoutData := r.php.Format == Magento && ttls[i].Val() != missingKeyTTL
+		if errors.Is(err, redis.Nil) && !isHashWithoutData {
 			skipped[Expired]++
 			continue
 		}
@@ -99,21 +102,30 @@ func (r *redisStore) readSessions(ctx context.Context, ids []string, skipped Tal
 			continue
 		}
 		if err != nil {
-			return nil, fmt.Errorf("read session: %w", err)
+			return fmt.Errorf("read session: %w", err)
 		}
 		ttl, err := ttls[i].Result()
 		if err != nil {
-			return nil, fmt.Errorf("read session TTL: %w", err)
+			return fmt.Errorf("read session TTL: %w", err)
 		}
 		var expires time.Time
-		if ttl != -1 { // the key has a TTL
+		if ttl != persistentKeyTTL {
 			expires = start.Add(ttl)
 		}
-		if s := r.php.decodeItem(id, b, expires, r.php.Format == Laravel, skipped); s != nil {
-			found = append(found, *s)
+		if s := r.decodeValue(id, b, expires, skipped); s != nil {
+			if err := visit(*s); err != nil {
+				return err
+			}
 		}
 	}
-	return found, nil
+	return nil
+}
+
+func (r *redisStore) decodeValue(id string, value []byte, expires time.Time, skipped Tally) *Session {
+	if r.php.Format == Magento {
+		return r.php.decodeMagentoField(id, value, expires, skipped)
+	}
+	return r.php.decodeItem(id, value, expires, r.php.Format == Laravel, skipped)
 }
 
 // dropOversized returns ids without the sessions that are too large to be copied.
@@ -121,7 +133,11 @@ func (r *redisStore) dropOversized(ctx context.Context, ids []string, skipped Ta
 	sizes := make([]*redis.IntCmd, len(ids))
 	_, err = r.client.Pipelined(ctx, func(p redis.Pipeliner) error {
 		for i, id := range ids {
-			sizes[i] = p.StrLen(ctx, r.prefix+id)
+			if r.php.Format == Magento {
+				sizes[i] = p.HStrLen(ctx, r.prefix+id, magentoDataField)
+			} else {
+				sizes[i] = p.StrLen(ctx, r.prefix+id)
+			}
 		}
 		return nil
 	})
@@ -129,7 +145,8 @@ func (r *redisStore) dropOversized(ctx context.Context, ids []string, skipped Ta
 		return nil, fmt.Errorf("read the sizes of sessions: %w", err)
 	}
 	for i, id := range ids {
-		if r.php.isSessionID(id) && sizes[i].Val() > int64(r.php.maxSessionBytes()) {
+		isReadWhole := r.php.isSessionID(id) || r.php.Format == Magento
+		if isReadWhole && sizes[i].Val() > int64(r.php.maxSessionBytes()) {
 			skipped[TooLarge]++
 		} else {
 			kept = append(kept, id)
@@ -138,23 +155,27 @@ func (r *redisStore) dropOversized(ctx context.Context, ids []string, skipped Ta
 	return kept, nil
 }
 
-// isNoSession reports whether a GET error means that the key is missing or is not a string.
+// isNoSession reports whether a read failed because the value is missing or has another type.
 func isNoSession(err error) bool {
 	return errors.Is(err, redis.Nil) || redis.HasErrorPrefix(err, "WRONGTYPE")
 }
 
 func (r *redisStore) Get(ctx context.Context, id string) (*Session, error) {
-	found, err := r.readSessions(ctx, []string{id}, Tally{})
-	if err != nil || len(found) == 0 {
-		return nil, err
-	}
-	return &found[0], nil
+	var found *Session
+	err := r.readSessions(ctx, []string{id}, Tally{}, func(s Session) error {
+		found = &s
+		return nil
+	})
+	return found, err
 }
 
 func (r *redisStore) Put(ctx context.Context, s Session) error {
 	ttl := time.Until(s.Expires)
 	if ttl < time.Millisecond {
 		return nil // expired; Set would store it without expiry
+	}
+	if r.php.Format == Magento {
+		return r.putHash(ctx, s, ttl)
 	}
 	if r.php.Format == Laravel {
 		s.Data = serializeString(s.Data)

@@ -20,7 +20,12 @@ func TestReadSessions_DistinguishesErrorsFromMissingKeys(t *testing.T) {
 	check.Must(t, client.LPush(ctx, "list", "item").Err())
 	ids := []string{"missing", "list", "session"}
 
-	found, err := store.readSessions(ctx, ids, Tally{})
+	var found []Session
+	collect := func(s Session) error {
+		found = append(found, s)
+		return nil
+	}
+	err := store.readSessions(ctx, ids, Tally{}, collect)
 	if err != nil || len(found) != 1 || found[0].ID != "session" {
 		t.Fatalf("readSessions() = %v, %v; want only the session", found, err)
 	}
@@ -28,7 +33,7 @@ func TestReadSessions_DistinguishesErrorsFromMissingKeys(t *testing.T) {
 	for _, rules := range [][]any{{"-get"}, {"-pttl"}, {"resetkeys", "~missing", "~list"}} {
 		setUser := append([]any{"ACL", "SETUSER", "default", "+@all"}, rules...)
 		check.Must(t, client.Do(ctx, setUser...).Err())
-		if _, err := store.readSessions(ctx, ids, Tally{}); err == nil || !strings.Contains(err.Error(), "NOPERM") {
+		if err := store.readSessions(ctx, ids, Tally{}, collect); err == nil || !strings.Contains(err.Error(), "NOPERM") {
 			t.Errorf("ACL %v: got %v, want NOPERM", rules, err)
 		}
 	}
@@ -39,8 +44,8 @@ func TestRedisPut_SkipsExpiredSession(t *testing.T) {
 	client := startRedis(t)
 	defer client.Close()
 	store := &redisStore{client: client}
-	check.Must(t, store.Put(ctx, Session{"expired", []byte("data"), time.Now().Add(-time.Second)}))
-	check.Must(t, store.Put(ctx, Session{"live", []byte("data"), time.Now().Add(time.Hour)}))
+	check.Must(t, store.Put(ctx, Session{ID: "expired", Data: []byte("data"), Expires: time.Now().Add(-time.Second)}))
+	check.Must(t, store.Put(ctx, Session{ID: "live", Data: []byte("data"), Expires: time.Now().Add(time.Hour)}))
 
 	if n, err := client.Exists(ctx, "expired").Result(); err != nil || n != 0 {
 		t.Errorf("EXISTS expired = %d, %v; want 0", n, err)

@@ -30,7 +30,7 @@ func (sh *shard) importSession(sess *session, c *command.SessionImport) command.
 	case !sess.isKnown(c.Now):
 	case !sess.isUnusedImport(c.Now):
 		return sh.rejectImport(sess, c, expiresAt)
-	case expiresAt < sess.expiresAt-importSkewMillis:
+	case !c.IsLatest && expiresAt < sess.expiresAt-importSkewMillis:
 		c.Response.Outcome = command.ImportNewer // imported from another source
 		return command.Result{}
 	case bytes.Equal(sess.data, c.Value):

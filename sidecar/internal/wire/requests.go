@@ -154,6 +154,7 @@ type SessionImportRequest struct {
 	SessionRef
 	Data      []byte `wire:"data"`
 	TTLMillis int64  `wire:"ttl_ms"`
+	IsLatest  bool   `wire:"latest"`
 }
 
 // SessionForceReleaseRequest revokes the lock of the session with the given ID or handle.

@@ -63,14 +63,14 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "Values and locks that cannot be evicted use over 40% of the memory limit"
-          description: "Their writes are rejected at about 45%. Raise memory.limit, or set memory.eviction."
+          description: "Their writes are rejected at about 45%. Raise memory.limit, or set memory.eviction, which also evicts the locks of all Redis clients."
       - alert: CoatcheckTenantMemoryNearLimit
         expr: coatcheck_tenant_memory_unevictable_bytes / on (instance, tenant) coatcheck_tenant_limit{setting="memory_limit"} > 0.4
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: "Values and locks that cannot be evicted use over 40% of the memory limit of tenant {{ $labels.tenant }}"
-          description: "Their writes are rejected at about 45%. Raise the tenant's memory_limit, or set memory.eviction."
+          description: "Their writes are rejected at about 45%. Raise the tenant's memory_limit, or set memory.eviction, which also evicts the locks of all Redis clients."
       - alert: CoatcheckConnectionsNearLimit
         expr: coatcheck_connections / coatcheck_connections_limit > 0.9
         for: 5m

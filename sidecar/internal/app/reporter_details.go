@@ -181,7 +181,7 @@ func listMemoryProblems(setting string, contents *status.Contents) (problems []s
 	}
 	if contents.IsNearUnevictableLimit() {
 		problems = append(problems, fmt.Sprintf(
-			"Values and locks that cannot be evicted are close to their limit. Raise %s, or set memory.eviction.", setting))
+			"Values and locks that cannot be evicted are close to their limit. Raise %s. %s", setting, status.UnevictableValuesAdvice))
 	}
 	return problems
 }

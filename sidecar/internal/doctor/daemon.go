@@ -182,7 +182,7 @@ func (d *daemon) checkMemoryLimit(c check, setting string, m *status.Contents) {
 		c.warn(status.ProtectedEvictionAdvice+" If users are logged out, or labeled sessions are evicted: "+raise,
 			"sessions of returning visitors are being evicted; %s", usage)
 	case m.IsNearUnevictableLimit():
-		c.warn(raise+" If the values are a cache, set memory.eviction to allkeys-lru instead.",
+		c.warn(raise+" "+status.UnevictableValuesAdvice,
 			"%s; their writes are rejected at about half of the limit", usage)
 	case labeledPercent >= labeledSharePercent(unevictablePercent):
 		c.warn(raise+" Or shorten session.gc_maxlifetime.", "%s; a full store would evict labeled sessions", usage)

@@ -101,6 +101,10 @@ func (c *Contents) IsEvictingProtected() bool {
 const ProtectedEvictionAdvice = "Idle sessions and bots that return cookies also cause this. To tell users from them, " +
 	"set coatcheck.label_key to the session key that identifies a user."
 
+// UnevictableValuesAdvice is the alternative to raising a limit that unevictable values have reached.
+const UnevictableValuesAdvice = "If the values are a cache, set memory.eviction instead. " +
+	"That setting applies to the whole daemon, and also evicts the locks of Redis clients, such as Nextcloud's."
+
 // MemoryDetails breaks down Contents.Memory.
 type MemoryDetails struct {
 	NearCacheBytes int64      `json:"near_cache_bytes"`

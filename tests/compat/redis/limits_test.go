@@ -94,6 +94,20 @@ func TestLimits_OutOfMemory(t *testing.T) {
 	c.expect(`get k → "old"`)
 }
 
+func TestLimits_OutOfMemoryAdvisesEvictionOnlyIfItIsOff(t *testing.T) {
+	large := make([]byte, 2<<20)
+	rand.Read(large) // incompressible
+	for policy, wantsAdvice := range map[string]bool{"noeviction": true, "allkeys-lru": false} {
+		e := startEndpoint(t, "memory.limit = '1MiB'", "memory.eviction = '"+policy+"'")
+		got := dial(t, e.resp).Do("SET", "k", string(large)).String()
+		for _, advice := range []string{"memory.eviction", "the whole daemon", "the locks of Redis clients"} {
+			if !strings.HasPrefix(got, "-OOM") || strings.Contains(got, advice) != wantsAdvice {
+				t.Errorf("%s: SET = %s; want OOM, with %q: %t", policy, got, advice, wantsAdvice)
+			}
+		}
+	}
+}
+
 func TestShutdown_ClosesConnectionsAndRemovesSocket(t *testing.T) {
 	e := startEndpoint(t)
 	c := dial(t, e.resp)

@@ -385,8 +385,8 @@ func TestFullCache_KeepsLocksAndCountersOfRedisClients(t *testing.T) {
 			s.pace.Wait(valueSize)
 			reply = redis.Do("SET", fmt.Sprint("state", key), string(value))
 		}
-		if !strings.HasPrefix(reply.Text, "OOM") {
-			t.Errorf("SET beyond the limit = %v, want OOM", reply)
+		if !strings.HasPrefix(reply.Text, "OOM") || !strings.Contains(reply.Text, "memory.eviction") {
+			t.Errorf("SET beyond the limit = %v, want OOM naming memory.eviction", reply)
 		}
 		if got := redis.Do("MGET", "lock", "orders"); got.Elements[0].Null || got.Elements[1].Text != "2" {
 			t.Errorf("the lock and the counter = %v, want a token and 2", got)

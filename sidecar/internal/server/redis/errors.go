@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
+	"github.com/coatcheck/coatcheck/sidecar/internal/status"
 )
 
 // errorReply is a RESP error: an uppercase prefix, a space and a message. The zero value means
@@ -68,17 +69,24 @@ var reasonErrors = map[command.Reason]errorReply{
 // resultError converts a rejected result to a Redis error.
 func resultError(r *command.Result) errorReply {
 	if r.Reason == command.Full {
-		setting := "memory.limit"
-		if r.Memory.PerTenant {
-			setting = "the tenant's memory_limit"
-		}
-		return errorReply(fmt.Sprintf("%s %d bytes are needed, %d of %d are in use (%s)",
-			errFull, r.RequiredBytes, r.Memory.Bytes, r.Memory.Limit, setting))
+		return outOfMemoryError(r)
 	}
 	if e, ok := reasonErrors[r.Reason]; ok {
 		return e
 	}
 	return errorReply("FAILED command rejected: " + r.Reason.String())
+}
+
+func outOfMemoryError(r *command.Result) errorReply {
+	setting := "memory.limit"
+	if r.Memory.PerTenant {
+		setting = "the tenant's memory_limit"
+	}
+	message := fmt.Sprintf("%s %d bytes are needed, %d of %d are in use (%s)", errFull, r.RequiredBytes, r.Memory.Bytes, r.Memory.Limit, setting)
+	if r.Memory.Class.IsUnevictable() {
+		message += ". Values that cannot be evicted may use half of the limit, so raise it. " + status.UnevictableValuesAdvice
+	}
+	return errorReply(message)
 }
 
 // executorError converts an executor error to a Redis error. CLUSTERDOWN means that the outcome is

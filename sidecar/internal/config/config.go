@@ -269,7 +269,8 @@ type Memory struct {
 	// Eviction selects the values that may be evicted at a memory limit, like maxmemory-policy in
 	// Redis. It does not apply to sessions, or to the entries that the cache drivers write, which
 	// are always evictable. Values that cannot be evicted may use half of a limit, and further
-	// writes of such values are rejected.
+	// writes of such values are rejected. The policy applies to all tenants, and to the keys that
+	// Redis clients use as locks.
 	//   - noeviction: none.
 	//   - volatile-lru: those that have a TTL, least recently used first.
 	//   - allkeys-lru: all, least recently used first.

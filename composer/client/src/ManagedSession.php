@@ -174,6 +174,19 @@ final class ManagedSession
         return $opened;
     }
 
+    /**
+     * Reads the session without the lock, but retains the fencing token of the earlier read.
+     *
+     * @throws CoatcheckException see open()
+     */
+    public function rereadUnlocked(): SessionOpenResult
+    {
+        $fencingToken = $this->fencingToken;
+        $opened = $this->open(SessionOptions::MERGE);
+        $this->fencingToken = $fencingToken;
+        return $opened;
+    }
+
     /** Makes the daemon reject unlocked writes even if the session was destroyed before the read. */
     public function discardFencingToken(): void
     {

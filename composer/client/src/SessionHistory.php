@@ -45,9 +45,12 @@ final class SessionHistory
             if ($this->options->locking === SessionOptions::UNLOCKED) {
                 return $session->open();
             }
-            $opened = $session->open(SessionOptions::MERGE);
             // The next write may come from a connection that read the session before a logout.
-            $session->discardFencingToken();
+            $mayHaveReadBefore = $session->hasBase() || $this->hasForgotten;
+            $opened = $mayHaveReadBefore ? $session->rereadUnlocked() : $session->open(SessionOptions::MERGE);
+            if (!$opened->isFound) {
+                $session->discardFencingToken();
+            }
             return $opened;
         } finally {
             $this->remember($session);

@@ -294,6 +294,19 @@ final class ConcurrentWriteTest extends DifferentialTestCase
         });
     }
 
+    public function testWorkerWritesASessionThatHasReusedADestroyedId(): void
+    {
+        $this->assertOnBothDrivers(['n' => 2], function (): array {
+            $this->show();
+            $this->request(static fn (Store $session) => $session->invalidate());
+            $this->show();
+            $worker = $this->createNextHost();
+            $this->command(static fn (Store $session) => $session->increment('n'), $worker);
+            $this->command(static fn (Store $session) => $session->increment('n'), $worker);
+            return $this->show('n');
+        });
+    }
+
     public function testPageThatReadsAnotherSessionDoesNotLockItsVisitorOut(): void
     {
         foreach ([false, true] as $savesFirst) {

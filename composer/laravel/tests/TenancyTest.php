@@ -157,6 +157,9 @@ final class TenancyTest extends DifferentialTestCase
         $firstVisit = [1, 1, 1, true];
         $secondVisit = [2, 2, 2, false];
         self::assertSame([$firstVisit, $firstVisit, $firstVisit, $secondVisit, $secondVisit], $outcomes);
+
+        \TenantPrefixes::switchTo('b');
+        self::assertSame(1, $app->make('cache')->forgetDriver()->get('visits'), 'a new store must keep the tenant');
     }
 
     /** Creates an application that derives its namespace, and has already created its session driver. */

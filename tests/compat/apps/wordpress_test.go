@@ -548,11 +548,12 @@ func (w *wordpress) checkSettingsPage(admin *browser) {
 	}
 }
 
-// checkRestartsFailNoPage stops and kills the daemon while requests write to it continuously.
+// checkRestartsFailNoPage stops and kills the daemon while requests write to it continuously. An
+// agent's servers keep running.
 func (w *wordpress) checkRestartsFailNoPage() {
 	w.t.Helper()
 	b := w.newBrowser()
-	for _, stop := range []func(){func() { w.Stop() }, func() { w.Kill() }} {
+	for _, stop := range []func(){func() { w.Stop() }, func() { w.Process.Kill() }} {
 		ctx, cancel := context.WithCancel(w.t.Context())
 		var requests sync.WaitGroup
 		for _, path := range []string{"/", "/?probe=flush-groups&name=g&count=500", "/?probe=flush-groups&name=h&count=500"} {

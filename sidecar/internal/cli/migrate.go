@@ -227,7 +227,7 @@ func (i *importer) printSettings(out io.Writer, prefix string) {
 	}
 	if i.php.Format == migrate.Magento {
 		lifetime := cmp.Or(i.php.Lifetime, magentoCookieLifetime)
-		lines = append(lines, fmt.Sprintf("session.gc_maxlifetime = %.0f", lifetime.Seconds()), "", magentoInstructions)
+		lines = append(lines, fmt.Sprintf("session.gc_maxlifetime = %.0f", lifetime.Seconds()), magentoLockWait, "", magentoInstructions)
 	}
 	fmt.Fprintf(out, "Settings for %s:\n\n%s\n\n", place, strings.Join(lines, "\n"))
 }
@@ -235,8 +235,13 @@ func (i *importer) printSettings(out io.Writer, prefix string) {
 // magentoCookieLifetime is Magento's default, which its Redis handler uses in place of PHP's setting.
 const magentoCookieLifetime = time.Hour
 
+// magentoLockWait is the timeout of Magento's nginx configuration. Its Redis handler stores the changes
+// of a request that stops waiting, whereas here the lock holder would overwrite them.
+const magentoLockWait = "coatcheck.lock_wait = 600"
+
 const magentoInstructions = `session.gc_maxlifetime must be at least the shop's longest cookie lifetime.
-Magento: also remove the 'session' entry from app/etc/env.php.
+Magento: also override the handler of app/etc/env.php in the pool, with
+env[MAGENTO_DC_SESSION__SAVE] = files. See /usr/share/doc/coatcheck/guides/magento.md.
 OpenMage: also set <session_save> to coatcheck in app/etc/local.xml. It uses its
 own var/session as session.save_path, so import with that path as --save-path.`
 

@@ -1,8 +1,10 @@
 package migrate
 
 import (
+	"encoding/json"
 	"fmt"
 	"maps"
+	"os"
 	"strings"
 	"testing"
 	"time"
@@ -34,6 +36,7 @@ func TestImportExport_LiveMagentoMigration(t *testing.T) {
 	d := harness.StartDaemon(t, "data = 'DIR/data'\n"+harness.SocketGroupSetting())
 	preview := startCLI(t, d, "import", "--format", "magento", "--dry-run", address)
 	requireSuccess(t, preview, "  4 to copy\n  1 skipped: not a session")
+	requireSuccess(t, preview, "coatcheck.lock_wait = 600\n")
 	ini := append(d.SessionIni(), strings.Split(strings.Split(preview.Log(), "\n\n")[1], "\n")...)
 	s := &site{url: harness.StartPool(t, harness.NewDir(t), harness.PoolConfig{Ini: ini, Workers: 1}).Web.URL}
 	importer := startCLI(t, d, "import", "--format", "magento", address)
@@ -63,5 +66,54 @@ func TestImportExport_LiveMagentoMigration(t *testing.T) {
 		if ttl := source.TTL(ctx, key(i)).Val(); ttl.Round(10*time.Minute) != time.Hour {
 			t.Errorf("session %d: exported TTL = %v, want an hour", i, ttl)
 		}
+	}
+}
+
+// recordedHash is a session that Magento 2.4.6 stored in Redis.
+type recordedHash struct {
+	Key        string            `json:"key"`
+	TTLSeconds int               `json:"ttl"`
+	Fields     map[string][]byte `json:"fields"`
+}
+
+func readRecordedHash(t *testing.T, name string) recordedHash {
+	t.Helper()
+	text, err := os.ReadFile("testdata/magento/" + name + ".json")
+	harness.Must(t, err)
+	var hash recordedHash
+	harness.Must(t, json.Unmarshal(text, &hash))
+	return hash
+}
+
+func TestImportExport_RecordedMagentoSessions(t *testing.T) {
+	for name, uncompressed := range map[string]string{
+		"customer-gzip": "customer-none",
+		"customer-none": "customer-none",
+		"first-visit":   "first-visit",
+	} {
+		t.Run(name, func(t *testing.T) {
+			ctx := t.Context()
+			source, address := startRedis(t)
+			address = strings.TrimSuffix(address, "&prefix=SHOP:")
+			d := harness.StartDaemon(t, "data = 'DIR/data'\n"+harness.SocketGroupSetting())
+			hash := readRecordedHash(t, name)
+			for field, value := range hash.Fields {
+				harness.Must(t, source.HSet(ctx, hash.Key, field, value).Err())
+			}
+			ttl := time.Duration(hash.TTLSeconds) * time.Second
+			harness.Must(t, source.Expire(ctx, hash.Key, ttl).Err())
+
+			requireSuccess(t, startCLI(t, d, "import", "--format", "magento", "--once", address), "1 copied")
+			harness.Must(t, source.FlushDB(ctx).Err())
+			requireSuccess(t, startCLI(t, d, "export", "--format", "magento", address), "1 copied")
+
+			want := string(readRecordedHash(t, uncompressed).Fields["data"])
+			if got := source.HGet(ctx, hash.Key, "data").Val(); got != want {
+				t.Errorf("exported %q, want %q", got, want)
+			}
+			if got := source.TTL(ctx, hash.Key).Val(); (got - ttl).Abs() > time.Minute {
+				t.Errorf("exported TTL = %v, want %v", got, ttl)
+			}
+		})
 	}
 }

@@ -452,6 +452,24 @@ var cases = map[string]string{
 		evalsha 0000000000000000000000000000000000000000 1 k token
 		exec
 		exists k`,
+	"scripts for lock counters": `
+		eval {$CAS|$TTL|$DECR} 1 missing 1 100
+		set k 1 ex 100
+		eval $CAS 1 k {2 writer|01 writer|1 writer|writer ""|"" 3}
+		eval $TTL 1 k {2 200|3 200|3 a}
+		eval $DECR 1 k {1|2|1|-5|0|a|1.5|-9223372036854775808|-9223372036854775807}
+		eval $TTL 1 k 4 0
+		set k writer
+		eval $DECR 1 k 1
+		eval $TTL 1 k writer -1
+		hset h f v
+		eval {$CAS|$TTL|$DECR} 1 h 1 100
+		multi
+		eval $DECR 1 k 1
+		incrby k 2
+		eval {$DECR|$TTL|$CAS} 1 k 1 100
+		exec
+		ttl k`,
 }
 
 // scripts expands the Lua script placeholders in cases.
@@ -461,6 +479,9 @@ var scripts = strings.NewReplacer(
 	"$PEXPIRE", `'if redis.call("get",KEYS[1]) == ARGV[1] then return redis.call("pexpire",KEYS[1],ARGV[2]) else return 0 end'`,
 	"$EXPIRE", `'if redis.call("get",KEYS[1]) == ARGV[1] then return redis.call("expire",KEYS[1],ARGV[2]) else return 0 end'`,
 	"$ADD", `'return redis.call("exists",KEYS[1])<1 and redis.call("setex",KEYS[1],ARGV[2],ARGV[1])'`,
+	"$CAS", `'if redis.call("get",KEYS[1]) == ARGV[1] then redis.call("set",KEYS[1],ARGV[2]) return 1 else return 0 end'`,
+	"$TTL", `'if redis.call("get",KEYS[1]) == ARGV[1] then redis.call("expire",KEYS[1],ARGV[2]) return 1 else return 0 end'`,
+	"$DECR", `'if redis.call("exists",KEYS[1]) == 1 then return redis.call("decrby",KEYS[1],ARGV[1]) else return "NEX" end'`,
 	"$REFRESH", `'if redis.call("get",KEYS[1]) == ARGV[1] then if tonumber(ARGV[2]) > 0 then `+
 		`return redis.call("expire",KEYS[1],ARGV[2]) end redis.call("persist",KEYS[1]) return 1 else return 0 end'`,
 )

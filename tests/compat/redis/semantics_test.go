@@ -133,6 +133,12 @@ func TestIncrByFloat_AcceptsOnlyDecimalNumbers(t *testing.T) {
 		incrbyfloat k 1 → ` + notFloat)
 }
 
+func TestScript_RejectsInvalidNumberEvenIfConditionIsFalse(t *testing.T) {
+	dial(t, startEndpoint(t).resp).expect(scripts.Replace(`
+		eval $DECR 1 missing a → -ERR value is not an integer or out of range
+		eval $EXPIRE 1 missing token a → -ERR value is not an integer or out of range`))
+}
+
 // An unsupported script must have no effect, and the error must suggest alternatives.
 func TestUnsupportedScript_IsRejected(t *testing.T) {
 	c := dial(t, startEndpoint(t).resp)

@@ -32,6 +32,8 @@ func TestRateLimit_ExemptsLockReleaseAndExtendScripts(t *testing.T) {
 		release = `if redis.call("get",KEYS[1]) == ARGV[1] then return redis.call("del",KEYS[1]) else return 0 end`
 		extend  = `if redis.call("get",KEYS[1]) == ARGV[1] then return redis.call("pexpire",KEYS[1],ARGV[2]) else return 0 end`
 		add     = `return redis.call("exists",KEYS[1]) < 1 and redis.call("setex",KEYS[1],ARGV[2],ARGV[1])`
+		swap    = `if redis.call("get",KEYS[1]) == ARGV[1] then redis.call("set",KEYS[1],ARGV[2]) return 1 else return 0 end`
+		decr    = `if redis.call("exists",KEYS[1]) == 1 then return redis.call("decrby",KEYS[1],ARGV[1]) else return "NEX" end`
 	)
 	c := newTestConn(t)
 	c.JoinTenant(tenant.New("slow", tenant.Limits{Rate: 1}))
@@ -42,6 +44,8 @@ func TestRateLimit_ExemptsLockReleaseAndExtendScripts(t *testing.T) {
 		{encode("EVALSHA", sha(add), "1", "l", "v", "100"), "-THROTTLED "},
 		{encode("EVAL", "return 1", "0"), "-THROTTLED "},
 		{encode("EVALSHA", sha("return 2"), "0"), "-NOSCRIPT "},
+		{encode("EVAL", swap, "1", "k", "v", "w"), "-THROTTLED "},
+		{encode("EVAL", decr, "1", "l", "1"), "$3\r\nNEX\r\n"},
 		{encode("EVAL", extend, "1", "k", "v", "9000"), ":1\r\n"},
 		{encode("EVAL", release, "1", "k", "v"), ":1\r\n"},
 		{encode("EVALSHA", sha(release), "1", "k", "v"), ":0\r\n"},

@@ -19,11 +19,12 @@ type script struct {
 }
 
 // errUnsupportedScript rejects an unrecognized script and suggests native alternatives.
-const errUnsupportedScript errorReply = "UNSUPPORTED this script is not supported. Supported scripts are compare-and-delete, compare-and-expire and Laravel's add. " +
+const errUnsupportedScript errorReply = "UNSUPPORTED this script is not supported. Supported scripts are compare-and-delete, compare-and-expire, " +
+	"compare-and-set, decrement-if-present and Laravel's add. " +
 	"Use DELIFEQ key value, SET with NX or IFEQ, or MULTI instead. For Symfony's lock store, install coatcheck/symfony"
 
 // knownScripts maps normalized source to implementations. It covers the locking scripts of the
-// phpredis session handler, Laravel, and Redlock and its derivatives.
+// phpredis session handler, Laravel, Nextcloud, and Redlock and its derivatives.
 var knownScripts = func() map[string]*script {
 	known := make(map[string]*script)
 	add := func(s *script, texts ...string) {
@@ -59,6 +60,10 @@ var knownScripts = func() map[string]*script {
 		`if tonumber(ARGV[2]) > 0 then return redis.call("expire",KEYS[1],ARGV[2]) end redis.call("persist",KEYS[1]) return 1`)...)
 	add(&script{false, 2, planLaravelAdd, replySet},
 		`return redis.call("exists",KEYS[1]) < 1 and redis.call("setex",KEYS[1],ARGV[2],ARGV[1])`)
+	add(&script{false, 2, planOwnerSet, replyApplied}, ifOwnerVariants(`redis.call("set",KEYS[1],ARGV[2]) return 1`)...)
+	add(&script{true, 2, planOwnerExpire("expire"), replyApplied}, ifOwnerVariants(`redis.call("expire",KEYS[1],ARGV[2]) return 1`)...)
+	add(&script{true, 1, planExistingDecr, replyExistingDecr},
+		`if redis.call("exists",KEYS[1]) == 1 then return redis.call("decrby",KEYS[1],ARGV[1]) else return "NEX" end`)
 	return known
 }()
 
@@ -99,6 +104,33 @@ func planLaravelAdd(c *conn, _ *call, key []byte, args [][]byte) errorReply {
 	cmd := c.addSet(key, args[0])
 	cmd.If = command.IfAbsent
 	return parseExpiry(&cmd.Expiry, unit{seconds: true}, args[1], "setex", false)
+}
+
+// planOwnerSet sets the key to args[1], without an expiry, if its value is args[0].
+func planOwnerSet(c *conn, _ *call, key []byte, args [][]byte) errorReply {
+	cmd := c.addSet(key, args[1])
+	cmd.If = command.IfEqual
+	cmd.Expected = args[0]
+	return ""
+}
+
+// planExistingDecr subtracts args[0] from the key if it exists, which releases one of Nextcloud's
+// shared locks.
+func planExistingDecr(c *conn, _ *call, key []byte, args [][]byte) errorReply {
+	delta, errReply := parseDelta(args[0], -1)
+	if errReply != "" {
+		return errReply
+	}
+	add(c, &command.Incr{Delta: delta, MustExist: true}, key)
+	return ""
+}
+
+func replyExistingDecr(c *conn, req *call) {
+	if !req.results[0].Found {
+		c.w.bulk([]byte("NEX"))
+		return
+	}
+	replyNumber(c, req)
 }
 
 // scriptCache maps digests to loaded scripts, per tenant. It is safe for concurrent use.

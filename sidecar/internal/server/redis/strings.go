@@ -152,16 +152,25 @@ func replyMSetNX(c *conn, req *call) { c.w.boolInt(req.results != nil) }
 // planIncrBy returns the planner for INCRBY, or for DECRBY if sign is -1.
 func planIncrBy(sign int64) func(*conn, *call) errorReply {
 	return func(c *conn, req *call) errorReply {
-		delta, ok := store.ParseInt(req.args[2])
-		switch {
-		case !ok:
-			return errNotInteger
-		case sign < 0 && delta == math.MinInt64:
-			return "ERR decrement would overflow"
+		delta, errReply := parseDelta(req.args[2], sign)
+		if errReply != "" {
+			return errReply
 		}
-		add(c, &command.Incr{Delta: sign * delta}, req.args[1])
+		add(c, &command.Incr{Delta: delta}, req.args[1])
 		return ""
 	}
+}
+
+// parseDelta parses the argument of INCRBY (sign 1) or DECRBY (sign -1) into the amount to add.
+func parseDelta(arg []byte, sign int64) (int64, errorReply) {
+	n, ok := store.ParseInt(arg)
+	switch {
+	case !ok:
+		return 0, errNotInteger
+	case sign < 0 && n == math.MinInt64:
+		return 0, "ERR decrement would overflow"
+	}
+	return sign * n, ""
 }
 
 func planAppend(c *conn, req *call) errorReply {

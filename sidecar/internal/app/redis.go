@@ -46,6 +46,7 @@ func (f *frontend) startRedis() error {
 			Timeout:      f.cfg.Limits.MessageTimeout,
 			Batching:     f.cfg.Cluster.Enabled(),
 			Version:      f.version,
+			Eviction:     f.cfg.Memory.Eviction,
 			Log:          f.log,
 			Metrics:      f.reporter.redis,
 		}, listener, f.backend.locker)

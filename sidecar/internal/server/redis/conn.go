@@ -117,6 +117,7 @@ func (c *conn) Serve(in []byte) (used int, err error) {
 	err = cmp.Or(c.serveQueued(), err)
 	c.releaseCommands()
 	used = c.in.consume()
+	c.s.inputBytes.Add(int64(used))
 	if err == nil {
 		err = c.SetRetainedInput(c.retainedInputBytes())
 	}
@@ -279,6 +280,7 @@ func (c *conn) Commit() {
 		}
 		c.s.cfg.Metrics.count(cmd.spec, cmd.errorClass)
 	})
+	c.s.outputBytes.Add(int64(len(c.Out)))
 }
 
 // shouldAbortReply reports whether the reply exceeds its size limit or the command was aborted.

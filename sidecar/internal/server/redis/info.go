@@ -33,8 +33,12 @@ func runInfo(c *conn, args [][]byte) errorReply {
 			"process_id", os.Getpid(), "uptime_in_seconds", uptime, "uptime_in_days", uptime / 86400,
 		}},
 		{"Clients", []any{"connected_clients", c.Tenant.Connections.Used(), "maxclients", c.maxClients()}},
-		{"Memory", []any{"used_memory", stats.Bytes, "maxmemory", stats.Limit}},
-		{"Stats", []any{"total_commands_processed", c.Tenant.Requests(), "evicted_keys", stats.Evicted}},
+		{"Memory", []any{"used_memory", stats.Bytes, "used_memory_human", status.FormatSize(stats.Bytes), "maxmemory", stats.Limit}},
+		{"Stats", []any{
+			"total_connections_received", c.s.lastID.Load(), "total_commands_processed", c.Tenant.Requests(),
+			"total_net_input_bytes", c.s.inputBytes.Load(), "total_net_output_bytes", c.s.outputBytes.Load(),
+			"evicted_keys", stats.Evicted,
+		}},
 		{"Replication", []any{"role", "master", "connected_slaves", 0}},
 		{"Keyspace", nil},
 	} {
@@ -113,6 +117,7 @@ func runConfigGet(c *conn, args [][]byte) errorReply {
 		{"databases", fmt.Sprint(databases)},
 		{"maxclients", fmt.Sprint(c.maxClients())},
 		{"maxmemory", fmt.Sprint(stats.Limit)},
+		{"maxmemory-policy", c.s.cfg.Eviction},
 		{"proto-max-bulk-len", fmt.Sprint(c.s.cfg.MaxCommand)},
 		{"save", ""},
 		{"timeout", fmt.Sprint(int64(c.s.cfg.IdleTimeout.Seconds()))},

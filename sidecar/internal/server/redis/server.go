@@ -23,6 +23,7 @@ type Config struct {
 	IdleTimeout  time.Duration
 	Timeout      time.Duration // for receiving a command; extended by 1 s per MiB
 	Version      string        // daemon version, reported by INFO
+	Eviction     string        // memory.eviction, reported by CONFIG GET
 	Batching     bool          // execute pipelines in batches, to save round trips between nodes
 	Log          *slog.Logger
 	Metrics      *Metrics
@@ -43,6 +44,8 @@ type Server struct {
 	scripts     *scriptCache
 	started     time.Time
 	lastID      atomic.Int64
+	inputBytes  atomic.Int64 // reported by INFO
+	outputBytes atomic.Int64 // reported by INFO
 }
 
 // New returns a server for the listener. Close closes the listener.

@@ -177,7 +177,7 @@ func (s *Store) runAndMerge(c command.Command) command.Result {
 	return r
 }
 
-// prepare compresses a command's values. It also evicts for a batch, which cannot be retried.
+// prepare compresses a command's values.
 func (s *Store) prepare(c command.Command) {
 	switch c := c.(type) {
 	case *command.Set:

@@ -18,6 +18,7 @@ func (s *Store) batch(c *command.Batch) command.Result {
 			return command.RefuseSize(command.ResponseTooLarge, n)
 		}
 	}
+	hasRoom := s.makeRoomForBatch(c)
 	size := maxBatchChunk
 	if properties.Atomic {
 		size = len(c.Commands)
@@ -29,7 +30,7 @@ func (s *Store) batch(c *command.Batch) command.Result {
 			break
 		}
 		to := min(from+size, len(c.Commands))
-		done, changed := s.runBatchChunk(c, c.Commands[from:to], results[from:to])
+		done, changed := s.runBatchChunk(c, c.Commands[from:to], results[from:to], hasRoom)
 		if !done {
 			return command.Result{}
 		}
@@ -44,19 +45,21 @@ func (s *Store) batch(c *command.Batch) command.Result {
 }
 
 func (s *Store) prepareBatch(c *command.Batch) {
-	if len(c.Commands) == 0 {
-		return
-	}
-	need := demand{class: command.EvictableValues} // each command checks the limit of its own class
 	for _, member := range c.Commands {
 		command.ResetResponse(member)
 		s.prepare(member)
+	}
+}
+
+// makeRoomForBatch evicts in advance, because a batch cannot be retried. It reports whether there is
+// room for the estimated writes.
+func (s *Store) makeRoomForBatch(c *command.Batch) bool {
+	need := demand{class: command.EvictableValues} // each command checks the limit of its own class
+	for _, member := range c.Commands {
 		_, memory := estimateWrite(member)
 		need.bytes += memory
 	}
-	if need.bytes > 0 {
-		s.newEvictor(&c.Header).makeRoom(need)
-	}
+	return need.bytes > 0 && s.newEvictor(&c.Header).makeRoom(need)
 }
 
 // estimateWrite returns how many bytes of data a command stores, and how much memory it may need.
@@ -73,15 +76,15 @@ func estimateWrite(c command.Command) (data int, memory int64) {
 		data = totalLen(c.Pairs)
 		memory = hashCost(0)
 		for _, p := range c.Pairs {
-			memory += maxFieldCost(len(p), 0)
+			memory += maxFieldCost(0, len(p))
 		}
 	case *command.HashIncr:
 		data = len(c.Field)
-		memory = hashCost(0) + maxFieldCost(data, 0)
+		memory = hashCost(0) + maxFieldCost(data, maxIntLen)
 	default:
 		return 0, 0
 	}
-	return data, valueCost(len(c.Head().Key)) + max(memory, int64(data))
+	return data, valueCost(len(c.Head().Key)) + max(memory, maxAllocSize(max(data, maxIntLen)))
 }
 
 // estimateResponseSize estimates the bytes that a batch reads, including data written by earlier
@@ -109,7 +112,7 @@ func (s *Store) estimateResponseSize(c *command.Batch) (size int64) {
 
 // runBatchChunk executes commands atomically. done is false if a precondition of the batch fails.
 func (s *Store) runBatchChunk(
-	c *command.Batch, batch []command.Command, results []command.Result,
+	c *command.Batch, batch []command.Command, results []command.Result, hasRoom bool,
 ) (done, changed bool) {
 	locked, unlock := lockShards(command.ShardsOf(batch...), s.tenantsOf(batch)...)
 	defer unlock()
@@ -122,7 +125,7 @@ func (s *Store) runBatchChunk(
 	}
 	changed = s.recordAtomically(locked, func() {
 		for i := range batch {
-			results[i] = s.runLocked(batch[i])
+			results[i] = s.runLocked(batch[i], hasRoom)
 		}
 	})
 	return true, changed
@@ -164,10 +167,16 @@ func (s *Store) allAbsent(batch []command.Command) bool {
 }
 
 // runLocked executes one command of a batch. The caller must have locked its shards.
-func (s *Store) runLocked(c command.Command) command.Result {
+func (s *Store) runLocked(c command.Command, hasRoom bool) command.Result {
 	switch op := c.Op(); {
 	case op.SingleKey():
-		return handlers[op].singleKey(s.shard(c.Head()), c)
+		sh := s.shard(c.Head())
+		if hasRoom {
+			_, sh.grantedBytes = estimateWrite(c)
+		}
+		r := handlers[op].singleKey(sh, c)
+		sh.grantedBytes = 0
+		return r
 	case op.Properties().Flushes:
 		s.tenant(c.Head().Keyspace.Tenant).flush(c)
 		return command.Result{Applied: true}

@@ -95,6 +95,9 @@ func (u *usage) fits(d demand) bool {
 	return b.deficit() <= 0 && !b.borrowsUnevictable(d)
 }
 
+// fitsClass reports whether d is within the limit of its class, which eviction cannot raise.
+func (u *usage) fitsClass(d demand) bool { return u.limit == 0 || !u.budget(d).borrowsUnevictable(d) }
+
 // borrowsUnevictable reports whether d would take memory that sessions could never reclaim.
 func (b budget) borrowsUnevictable(d demand) bool {
 	return d.class.IsUnevictable() && b.unevictable > b.maxUnevictable()

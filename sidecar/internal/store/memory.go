@@ -41,6 +41,13 @@ func bucketCost(name string) int64 {
 // allocSize approximates the allocator's size class for n bytes.
 func allocSize(n int) int64 { return int64(n+15) &^ 15 }
 
+// maxAllocSize is an upper bound on the capacity of an allocation of n bytes. Large ones are rounded
+// up to whole pages.
+func maxAllocSize(n int) int64 {
+	const pageSize = 8 << 10
+	return allocSize(n + min(n/4, pageSize))
+}
+
 func valueCost(keyLen int) int64 { return valueOverhead + allocSize(keyLen) }
 
 // Limits bounds the memory usage of a store. 0 means no limit.
@@ -139,7 +146,13 @@ func (sh *shard) chargeLock(l *lock, cost int64) {
 // fits reports whether a write is within the limits. Nothing is reserved, so concurrent commands
 // can overshoot a limit by their combined size.
 func (sh *shard) fits(d demand) bool {
-	return d.bytes <= 0 || sh.store.total.fits(d) && sh.tenant.usage.fits(d)
+	switch {
+	case d.bytes <= 0:
+		return true
+	case d.bytes <= sh.grantedBytes: // even if a concurrent command has taken that room
+		return sh.store.total.fitsClass(d) && sh.tenant.usage.fitsClass(d)
+	}
+	return sh.store.total.fits(d) && sh.tenant.usage.fits(d)
 }
 
 // outOfMemory returns a rejection that identifies the exceeded limit.

@@ -1,11 +1,13 @@
 package redis
 
 import (
+	"crypto/rand"
 	"fmt"
 	"os"
 	"path/filepath"
 	"regexp"
 	"strings"
+	"sync"
 	"testing"
 
 	"github.com/coatcheck/coatcheck/tests/internal/harness"
@@ -71,5 +73,45 @@ func TestDrupal_FullStoreKeepsInvalidations(t *testing.T) {
 			}
 			c.expect("EXISTS site:cachetags:node:1 site:page:_redis_last_delete_all → :2")
 		})
+	}
+}
+
+// A transaction cannot be retried, so the room that is made for it must suffice, whatever other clients
+// write in the meantime. Evicting a small entry leaves little spare room.
+func TestDrupal_FullStoreAcceptsEveryTransaction(t *testing.T) {
+	t.Parallel()
+	for _, clients := range []int{1, 8} {
+		t.Run(fmt.Sprint(clients, " clients"), func(t *testing.T) {
+			socket := startDrupalEndpoint(t)
+			var writers sync.WaitGroup
+			for id := range clients {
+				c := dial(t, socket)
+				writers.Go(func() { writeMixedEntries(t, c, id) })
+			}
+			writers.Wait()
+		})
+	}
+}
+
+func writeMixedEntries(t *testing.T, c *client, id int) {
+	incompressible := make([]byte, 33_000)
+	rand.Read(incompressible)
+	for i := range 600 {
+		key := fmt.Sprint(id, ":", i)
+		data := string(incompressible[:2000])
+		if i%5 == 0 {
+			data = string(incompressible)
+		}
+		write := harness.Command("HMSET", key, "data", data)
+		if i%2 == 0 {
+			write = harness.Command("SET", key, data)
+		}
+		c.Send(harness.Command("MULTI") + write + harness.Command("EXPIRE", key, "31536000") + harness.Command("EXEC"))
+		for _, want := range []string{"+OK", "+QUEUED", "+QUEUED", "*[+OK :1]"} {
+			if got, err := c.TryReply(); err != nil || got.String() != want {
+				t.Errorf("entry %s: got %s (error: %v), want %s", key, got, err, want)
+				return
+			}
+		}
 	}
 }

@@ -34,3 +34,26 @@ jobs:
     uses: ./.github/workflows/make.yml
     with:
       target: test SUITE=${{ matrix.suite }}
+
+  # Unlike the emulator of the arm64 suite, this runner has ARM's memory ordering.
+  arm64:
+    strategy:
+      fail-fast: false
+      matrix:
+        target: [test, test SUITE=race]
+    uses: ./.github/workflows/make.yml
+    with:
+      runner: ubuntu-24.04-arm
+      target: ${{ matrix.target }}
+
+  modules:
+    runs-on: ubuntu-24.04
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: actions/setup-go@v6
+        with:
+          go-version-file: go.mod
+      - run: go mod tidy -diff
+      - run: go run golang.org/x/vuln/cmd/govulncheck@latest ./...

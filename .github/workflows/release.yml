@@ -57,9 +57,37 @@ jobs:
       target: ${{ matrix.target }}
       artifacts: ${{ matrix.artifacts }}
 
+  image:
+    needs: check
+    strategy:
+      matrix:
+        include:
+          - {arch: amd64, runner: ubuntu-24.04}
+          - {arch: arm64, runner: ubuntu-24.04-arm}
+    runs-on: ${{ matrix.runner }}
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - name: Build the daemon's image
+        shell: bash
+        run: |
+          version=$(cat VERSION)
+          docker build -f docker/Dockerfile -t "coatcheck:$version" \
+            --label "org.opencontainers.image.source=$GITHUB_SERVER_URL/$GITHUB_REPOSITORY" .
+          docker run --rm "coatcheck:$version" --version
+          docker save "coatcheck:$version" | gzip >"coatcheck-image_${version}_$ARCH.tar.gz"
+        env:
+          ARCH: ${{ matrix.arch }}
+      - uses: actions/upload-artifact@v4
+        with:
+          name: dist-image-${{ matrix.arch }}
+          path: coatcheck-image_*.tar.gz
+          if-no-files-found: error
+
   # The only job with write access runs no code from the repository.
   draft:
-    needs: [ci, build]
+    needs: [ci, build, image]
     runs-on: ubuntu-24.04
     permissions:
       contents: write

@@ -37,15 +37,6 @@ type Status struct {
 	Queue   int // length of the listen queue; 0 if php-fpm cannot determine it
 }
 
-// Ping checks that a worker responds. The pool must set ping.path = /ping.
-func (p *Pool) Ping(ctx context.Context) error {
-	_, err := fetchEndpoint(ctx, p.Address, "/ping", "")
-	if err != nil {
-		return fmt.Errorf("ping php-fpm at %s (ping.path = /ping): %w", p.Address, err)
-	}
-	return nil
-}
-
 // Status returns the pool's worker utilization. The pool must set pm.status_path = /status. Busy is
 // derived from the state of each worker, because php-fpm's "active processes" includes workers that
 // only hold an idle keep-alive connection.

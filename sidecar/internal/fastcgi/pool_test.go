@@ -71,12 +71,12 @@ func TestStatus_RejectsTruncatedResponse(t *testing.T) {
 	}
 }
 
-func TestPing_TimesOutWithoutFreeWorker(t *testing.T) {
+func TestStatus_TimesOutWithoutFreeWorker(t *testing.T) {
 	_, pool := listenUnix(t)
 	ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 	defer cancel()
-	if err := pool.Ping(ctx); !errors.Is(err, context.DeadlineExceeded) {
-		t.Errorf("Ping() = %v, want %v", err, context.DeadlineExceeded)
+	if _, err := pool.Status(ctx); !errors.Is(err, context.DeadlineExceeded) {
+		t.Errorf("Status() = %v, want %v", err, context.DeadlineExceeded)
 	}
 }
 
@@ -90,7 +90,6 @@ pm = static
 pm.max_children = 2
 pm.status_path = /status
 pm.status_listen = %[1]s/status.sock
-ping.path = /ping
 `
 	program := check.RequireFPM(t)
 	dir := t.TempDir()
@@ -102,5 +101,4 @@ ping.path = /ping
 		status, err := pool.Status(t.Context())
 		return err == nil && status == Status{Pool: "test", Workers: 2}
 	})
-	check.Must(t, pool.Ping(t.Context()))
 }

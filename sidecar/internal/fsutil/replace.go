@@ -2,7 +2,8 @@
 //
 // Readers see either the old file or the complete new one, even after a power failure. Once a
 // replacement has succeeded, both the contents and the directory entry are on stable storage. New
-// files have mode 0600. A crash can leave a temporary file behind: see [TempPattern].
+// files have mode 0600. A crash can leave a temporary file behind, whose name starts with a dot and
+// the name of its target.
 package fsutil
 
 import (
@@ -65,6 +66,3 @@ func writeAndRename(dir Dir, name string, write func(File) error) error {
 	}
 	return nil
 }
-
-// TempPattern returns a glob that matches the temporary files of names that start with prefix.
-func TempPattern(prefix string) string { return "." + prefix + "*" }

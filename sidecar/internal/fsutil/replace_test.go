@@ -38,8 +38,8 @@ func TestReplace_KeepsOldFileOnError(t *testing.T) {
 	check.Must(t, WriteFile(path, []byte("old")))
 	injected := errors.New("injected")
 	err := Replace(path, func(f *os.File) error {
-		if temps, err := filepath.Glob(filepath.Join(dir, TempPattern("state"))); len(temps) != 1 {
-			t.Errorf("TempPattern matches %v, %v; want one file", temps, err)
+		if temps, err := filepath.Glob(filepath.Join(dir, ".state*")); len(temps) != 1 {
+			t.Errorf("temporary files = %v, %v; want one", temps, err)
 		}
 		_, err := f.WriteString("partial")
 		return errors.Join(err, injected)

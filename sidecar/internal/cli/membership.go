@@ -104,9 +104,9 @@ func newClusterBootstrap() *cobra.Command {
 	var c membershipCommand
 	return c.bind(&cobra.Command{
 		Use:   "bootstrap NAME...",
-		Short: "Found a cluster of the named servers",
-		Long: `Found a cluster of the named servers. Run it once, on any node. Servers never
-found a cluster by themselves.
+		Short: "Create a cluster of the named servers",
+		Long: `Create a cluster of the named servers. Run it once, on any node. Servers never
+create a cluster by themselves.
 
 The command waits until all named servers are running and connected. One of them
 may have data from a standalone daemon or a backup, which becomes the cluster's

@@ -7,6 +7,7 @@ import (
 	"io"
 	"net/http"
 	"net/http/httptest"
+	"os"
 	"slices"
 	"strconv"
 	"strings"
@@ -90,7 +91,38 @@ func (e *environment) runSessionSuite() {
 		baseline:    redisLocked,
 		measure:     e.measureBurst,
 	}, append([]backend{merging}, locking...))
+	e.runBenchmark(benchmark{
+		name:        "one page",
+		description: "a php-fpm page that only changes its session, requested by one client",
+		metric:      "median, us",
+		baseline:    redisLocked,
+		measure:     e.measurePage,
+	}, append(e.backends, e.startPurePHPPool()))
 	e.runLaravelBenchmarks()
+}
+
+// startPurePHPPool starts a pool without the extension, whose pages load the Composer handler.
+func (e *environment) startPurePHPPool() backend {
+	b := backend{name: "coatcheck, pure PHP", locks: true, dir: harness.NewDir(e.t)}
+	harness.Must(e.t, os.CopyFS(e.docroot+"/composer", os.DirFS(harness.Root+"/composer")))
+	harness.StartPool(e.t, b.dir, harness.PoolConfig{Workers: workers, Docroot: e.docroot, Ini: []string{
+		"zend_extension = opcache.so",
+		"opcache.file_update_protection = 0",
+		"auto_prepend_file = " + e.docroot + "/register.php",
+		fmt.Sprintf(`session.save_path = "unix://%s"`, e.daemon.Socket()),
+	}})
+	return b
+}
+
+func (e *environment) measurePage(b backend, duration time.Duration) (total sample, err error) {
+	c := e.newFPMClient(b)
+	id := rand.Text()
+	for start := time.Now(); time.Since(start) < duration; {
+		c.timeRequest(&total, id, "session.php")
+	}
+	total.value = quantile(total.latencies, 0.5).Seconds() * 1e6
+	total.lost, err = c.countLostUpdates(total.done, "session.php", id)
+	return total, err
 }
 
 // runLaravelBenchmarks compares Laravel's session drivers. Both run with coatcheck's php.ini.

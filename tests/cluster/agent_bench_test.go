@@ -13,11 +13,8 @@ import (
 	"github.com/coatcheck/coatcheck/tests/internal/harness"
 )
 
-// linkDelay is the one-way delay between any two hosts in BenchmarkAgentVersusRedis.
-const linkDelay = time.Millisecond
-
 // startLink starts a proxy on listen that delays the connections to target, and returns its address.
-func startLink(b *testing.B, listen, target string) string {
+func startLink(b *testing.B, listen, target string, linkDelay time.Duration) string {
 	b.Helper()
 	l, err := net.Listen("tcp", listen)
 	harness.Must(b, err)
@@ -28,25 +25,30 @@ func startLink(b *testing.B, listen, target string) string {
 // BenchmarkAgentVersusRedis compares an agent of three servers with phpredis and a replicated Redis
 // on other hosts. Every link between hosts has the same delay.
 func BenchmarkAgentVersusRedis(b *testing.B) {
-	for _, fsyncDelay := range []time.Duration{0, 5 * ms} {
-		b.Run(fmt.Sprint("fsync+", fsyncDelay), func(b *testing.B) { compareAgentWithRedis(b, fsyncDelay) })
+	for _, delays := range []struct{ link, fsync time.Duration }{{}, {link: ms}, {link: ms, fsync: 5 * ms}} {
+		name := fmt.Sprintf("link+%v,fsync+%v", delays.link, delays.fsync)
+		b.Run(name, func(b *testing.B) { compareAgentWithRedis(b, delays.link, delays.fsync) })
 	}
 }
 
-func compareAgentWithRedis(b *testing.B, fsyncDelay time.Duration) {
+// compareAgentWithRedis delays each link by linkDelay in each direction. Without a delay, it uses no proxy.
+func compareAgentWithRedis(b *testing.B, linkDelay, fsyncDelay time.Duration) {
 	var redisAddress string
 	redis, _ := startReplicatedRedis(b, func(primary string) string {
-		redisAddress = startLink(b, "127.0.0.1:0", primary)
+		redisAddress = primary
+		if linkDelay > 0 {
+			redisAddress = startLink(b, "127.0.0.1:0", primary, linkDelay)
+		}
 		return redisAddress
 	})
-	linkAddress := func(n *node) string { return n.address + ":7948" }
-	agent := startCluster(b, config{agents: 1, fsyncDelay: fsyncDelay, peerAdvertise: linkAddress, beforeStart: func(n *node) {
-		startLink(b, linkAddress(n), n.peerAddress())
-	}}).agents[0]
-	targets := []benchTarget{
-		{name: "phpredis, WAIT 1", Handler: "redis", Socket: redisAddress, sessions: generateSessionIDs(nil)},
-		{name: "agent", Handler: "coatcheck", Socket: agent.Socket(), sessions: generateSessionIDs(nil)},
+	cfg := config{agents: 1, fsyncDelay: fsyncDelay}
+	if linkDelay > 0 {
+		cfg.peerAdvertise = func(n *node) string { return n.address + ":7948" }
+		cfg.beforeStart = func(n *node) { startLink(b, cfg.peerAdvertise(n), n.peerAddress(), linkDelay) }
 	}
+	agent := startCluster(b, cfg).agents[0]
+	agentTarget := benchTarget{name: "agent", Handler: "coatcheck", Socket: agent.Socket(), sessions: generateSessionIDs(nil)}
+	targets := append(listRedisTargets(redisAddress), agentTarget)
 	var workers []worker
 	for _, clients := range []int{1, 16} {
 		for len(workers) < clients {
@@ -69,6 +71,7 @@ func compareAgentWithRedis(b *testing.B, fsyncDelay time.Duration) {
 		agent.MustCall("kv.set", "key", key, "value", value)
 		keys = append(keys, key)
 	}
+	targets = []benchTarget{targets[0], agentTarget}
 	targets[0].name = "phpredis"
 	for i := range targets {
 		targets[i].Keys = keys

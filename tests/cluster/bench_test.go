@@ -30,6 +30,25 @@ type benchTarget struct {
 	Keys     []string // if set, a cycle reads these keys instead of a session
 	// ReadAndClose makes a cycle only read its session, which the worker must have written before.
 	ReadAndClose bool
+
+	// These configure phpredis. With WaitsForReplica, WAIT 1 follows the lock and the write, so that
+	// both survive a node failure, as they do in a cluster.
+	Locks, WaitsForReplica bool
+}
+
+// listRedisTargets returns the configurations of phpredis, with the baseline first.
+func listRedisTargets(socket string) []benchTarget {
+	targets := []benchTarget{
+		{name: "phpredis, lock", Locks: true},
+		{name: "phpredis, no lock"},
+		{name: "phpredis, lock, WAIT 1", Locks: true, WaitsForReplica: true},
+	}
+	for i := range targets {
+		targets[i].Handler = "redis"
+		targets[i].Socket = socket
+		targets[i].sessions = generateSessionIDs(nil)
+	}
+	return targets
 }
 
 // startReplicatedRedis starts a Redis primary and replica without persistence, and connects to the
@@ -103,7 +122,7 @@ func startWorker(b *testing.B) worker {
 	b.Helper()
 	php := exec.Command(check.RequireProgram(b, "php"), "-n", "-dextension=igbinary", "-dextension=redis",
 		"-dextension="+harness.Extension, "-dsession.use_cookies=0", "-dsession.cache_limiter=",
-		"-dsession.gc_probability=0", "-dredis.session.locking_enabled=1", "-dredis.session.lock_expire=30",
+		"-dsession.gc_probability=0", "-dredis.session.lock_expire=30",
 		"-dredis.pconnect.pooling_enabled=0", "-ddisplay_errors=stderr",
 		filepath.Join(harness.Scripts, "cluster_cycles.php"))
 	php.Stderr = os.Stderr
@@ -138,12 +157,11 @@ func (t benchTarget) run(b *testing.B, workers []worker, duration time.Duration)
 func median[T any](sorted []T) T { return sorted[len(sorted)/2] }
 
 // BenchmarkVersusRedis compares the locked session cycle with phpredis on a Redis with one replica.
-// WAIT 1 follows the lock and the write, so that both survive a node failure, as they do in a
-// cluster. Targets are interleaved so that background load affects them equally. BENCH_OLD=FILE
+// Targets are interleaved so that background load affects them equally. BENCH_OLD=FILE
 // adds another daemon binary.
 func BenchmarkVersusRedis(b *testing.B) {
 	redis, socket := startReplicatedRedis(b, func(primary string) string { return primary })
-	targets := []benchTarget{{name: "phpredis, WAIT 1", Handler: "redis", Socket: socket, sessions: generateSessionIDs(nil)}}
+	targets := listRedisTargets(socket)
 	for _, program := range append([]string{harness.Binary}, strings.Fields(os.Getenv("BENCH_OLD"))...) {
 		targets = append(targets, startTargets(b, program)...)
 	}

@@ -5,15 +5,16 @@
  *
  * Each input line is a JSON target with Handler, Socket, Session and End (an hrtime() deadline).
  * If it has Keys, a cycle reads those with one mget instead. With ReadAndClose, it only reads the
- * session. Each output line is a JSON array of cycle latencies in nanoseconds.
+ * session. Locks and WaitsForReplica configure phpredis.
+ * Each output line is a JSON array of cycle latencies in nanoseconds.
  */
 
 declare(strict_types=1);
 
 /** Waits for the replica to acknowledge this connection's writes, like a quorum write. */
-function replicate(?Redis $redis): bool
+function replicate(object $target, ?Redis $redis): bool
 {
-    return $redis === null || $redis->wait(1, 5000) === 1;
+    return !$target->WaitsForReplica || $redis->wait(1, 5000) === 1;
 }
 
 /** Returns the latencies of reading the target's keys until its deadline. */
@@ -34,7 +35,7 @@ function measureReads(object $target, ?Redis $redis, int $count): array
 {
     for ($latencies = []; ($start = hrtime(true)) < $target->End;) {
         session_id($target->Session);
-        if (!session_start(['read_and_close' => true]) || !replicate($redis) || $_SESSION['n'] !== $count) {
+        if (!session_start(['read_and_close' => true]) || !replicate($target, $redis) || $_SESSION['n'] !== $count) {
             throw new RuntimeException("a read from $target->Socket failed");
         }
         $latencies[] = hrtime(true) - $start;
@@ -51,6 +52,7 @@ while (($line = fgets(STDIN)) !== false) {
     $redis = null;
     if ($target->Handler === 'redis') { // WAIT must use the connection of the session handler
         $path .= '?persistent=1&persistent_id=one';
+        ini_set('redis.session.locking_enabled', $target->Locks ? '1' : '0');
         $redis = new Redis();
         $redis->pconnect($host, (int) $port, 0, 'one');
     }
@@ -69,10 +71,10 @@ while (($line = fgets(STDIN)) !== false) {
     }
     for ($latencies = []; ($start = hrtime(true)) < $target->End;) {
         session_id($id = $target->Session);
-        $ok = session_start() && replicate($redis) && ($_SESSION['n'] ?? 0) === ($counts[$id] ?? 0);
+        $ok = session_start() && replicate($target, $redis) && ($_SESSION['n'] ?? 0) === ($counts[$id] ?? 0);
         $_SESSION['n'] = $counts[$id] = ($counts[$id] ?? 0) + 1;
         $_SESSION['blob'] = $blob;
-        if (!$ok || !session_write_close() || !replicate($redis)) {
+        if (!$ok || !session_write_close() || !replicate($target, $redis)) {
             throw new RuntimeException("a cycle with $path failed");
         }
         $latencies[] = hrtime(true) - $start;

@@ -43,7 +43,7 @@ release: ## Build every artifact in dist/; PLATFORMS=linux/amd64 limits those of
 	tools/dev/install.sh build
 	tools/packaging/build.sh release
 
-lint: ## Run golangci-lint, actionlint, shellcheck, clang-format, cppcheck and phpcs
+lint: ## Run golangci-lint, actionlint, shellcheck, clang-format, cppcheck, phpcs and, if installed, Psalm
 	tools/dev/install.sh lint
 	tools/ci/static.sh
 

@@ -46,6 +46,26 @@ jobs:
       runner: ubuntu-24.04-arm
       target: ${{ matrix.target }}
 
+  # psalm.xml expects Debian 12's frameworks. The PHAR keeps Psalm's own Symfony components apart from them.
+  psalm:
+    runs-on: ubuntu-24.04
+    container: debian:bookworm
+    env:
+      COMPOSER_ALLOW_SUPERUSER: "1"
+      COMPOSER_HOME: /opt/composer
+      DEBIAN_FRONTEND: noninteractive
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - run: |
+          apt-get update -qq
+          apt-get install -y --no-install-recommends ca-certificates composer unzip php-igbinary php-mbstring php-xml \
+            php-laravel-framework php-psr-simple-cache wordpress php-symfony-console php-symfony-framework-bundle \
+            php-symfony-lock php-symfony-security-bundle php-symfony-semaphore
+      - run: composer global require --no-interaction 'psalm/phar:~5.26.1'
+      - run: /opt/composer/vendor/bin/psalm.phar --no-progress --output-format=github
+
   modules:
     runs-on: ubuntu-24.04
     steps:

@@ -22,6 +22,7 @@ return (static function (): bool {
         $load('Coatcheck\\WordPress\\', __DIR__ . '/src/');
     }
     if (!class_exists(Coatcheck\Client\Client::class) && is_file(__DIR__ . '/vendor/autoload.php')) {
+        /** @psalm-suppress MissingFile it exists only after `composer install` */
         require_once __DIR__ . '/vendor/autoload.php';
     }
     foreach ([__DIR__ . '/client', dirname(__DIR__) . '/client'] as $client) {

@@ -66,7 +66,11 @@ final class ConnectOptions
         return $timeouts;
     }
 
-    /** @return array{string, array<string, mixed>} the socket path and the query options */
+    /**
+     * @return array{string, array<string, mixed>} the socket path and the query options
+     *
+     * @psalm-suppress UndefinedConstant Psalm cannot evaluate the condition in PATH_MAX
+     */
     private static function parseDsn(string $dsn): array
     {
         $rest = preg_replace('#^(coatcheck|unix)://#i', '', $dsn, 1, $hasScheme);

@@ -39,6 +39,7 @@ trait KeyValueCommands
         }
     }
 
+    /** @return array<array-key, string|null> */
     public function mget(array $keys): array
     {
         if ($keys === []) {
@@ -80,6 +81,7 @@ trait KeyValueCommands
         return $previous;
     }
 
+    /** @return true */
     public function mset(array $values, ?float $ttlSeconds = null): bool
     {
         foreach ($values as $value) {
@@ -141,6 +143,7 @@ trait KeyValueCommands
         return $this->call('kv.ttl', ['key' => $key]);
     }
 
+    /** @psalm-return ($create is true ? int : int|null) */
     public function incr(
         string $key,
         int $by = 1,
@@ -189,14 +192,20 @@ trait KeyValueCommands
         return $this->call('kv.strlen', ['key' => $key]);
     }
 
-    /** @param string $prefix */
+    /**
+     * @param string $prefix
+     * @return array{int, list<string>}
+     */
     public function scan(mixed $prefix = '', int $cursor = 0, int $count = 1000): array
     {
         Argument::checkType(self::class . '::scan', 1, 'prefix', 'string', $prefix);
         return $this->call('kv.scan', ['starts_with' => $prefix, 'cursor' => $cursor, 'count' => $count]);
     }
 
-    /** @param string $prefix */
+    /**
+     * @param string $prefix
+     * @return \Generator<int, string>
+     */
     public function keys(mixed $prefix = '', int $count = 1000): \Generator
     {
         Argument::checkType(self::class . '::keys', 1, 'prefix', 'string', $prefix);
@@ -209,12 +218,14 @@ trait KeyValueCommands
         } while ($cursor !== 0);
     }
 
+    /** @return true */
     public function flush(): bool
     {
         $this->call('kv.flush', []);
         return true;
     }
 
+    /** @return array{value: string|null, version: int}|null */
     public function wait(string $key, int $lastVersion, float $timeoutSeconds): ?array
     {
         $timeoutMs = Duration::timeoutToMs($timeoutSeconds, 'timeoutSeconds');

@@ -174,6 +174,7 @@ interface KeyValueInterface
      * @param bool $create whether a missing key counts as 0
      * @param int|null $floor a lower bound to which the result is clamped
      * @return int|null the new value; null if the key does not exist and $create is false
+     * @psalm-return ($create is true ? int : int|null)
      *
      * @throws RefusedException if the value is not an integer or would overflow
      * @throws InvalidArgumentException if a duration is out of range

@@ -25,6 +25,7 @@ trait LockCommands
         return new Lock($this, $name, $mode, $slots, $bucket, $workerScoped);
     }
 
+    /** @return array{fencing_token: int, waited_ms: int} */
     public function acquireLock(
         string $name,
         string $token,
@@ -76,11 +77,13 @@ trait LockCommands
         return $this->call('lock.force_release', self::lockParams($name, $bucket));
     }
 
+    /** @return array{shared: bool, owned: bool, waiters: int, holders: list<array>}|null */
     public function lockInfo(string $name, string $token = '', string $bucket = ''): ?array
     {
         return $this->call('lock.info', self::lockParams($name, $bucket, $token));
     }
 
+    /** @return list<array{name: string, shared: bool, holders: list<array<string, mixed>>}> */
     public function lockList(string $prefix = '', int $limit = 1000, string $bucket = ''): array
     {
         return $this->call('lock.list', array_filter(['starts_with' => $prefix, 'bucket' => $bucket], 'strlen')

@@ -58,6 +58,7 @@ final class RequestContext
     public static function describe(?string $route): array
     {
         $route ??= $_SERVER[self::ROUTE_VARIABLE] ?? $_SERVER['SCRIPT_FILENAME'] ?? '';
+        /** @psalm-suppress RedundantCondition, TypeDoesNotContainType applications write to $_SERVER */
         return ['route' => is_string($route) ? substr($route, 0, self::MAX_ROUTE_BYTES) : '', 'framework' => self::$framework];
     }
 

@@ -36,8 +36,11 @@ final class SessionLabel
     /** Returns an array element, or a property of any visibility. */
     private static function findChild(mixed $parent, string $key): mixed
     {
+        if (is_array($parent)) {
+            return $parent[$key] ?? null;
+        }
         if (!is_object($parent)) {
-            return is_array($parent) ? $parent[$key] ?? null : null;
+            return null;
         }
         foreach (get_mangled_object_vars($parent) as $name => $value) {
             if ($name === $key || str_ends_with((string) $name, "\0$key")) {

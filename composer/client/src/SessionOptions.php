@@ -123,6 +123,8 @@ final class SessionOptions
      * Joins key paths, each given as a string or a list of strings, into a comma-separated list.
      *
      * @throws InvalidArgumentException if a path is not a string, or the list is too long
+     *
+     * @no-named-arguments
      */
     public static function joinMergeKeys(mixed ...$lists): string
     {

@@ -13,6 +13,8 @@ use Psr\SimpleCache\CacheInterface;
  * A PSR-16 cache backed by one bucket. Compatible with psr/simple-cache 1, 2 and 3.
  *
  * Multi-key operations take one round trip. Errors are never reported as cache misses.
+ *
+ * @psalm-suppress MoreSpecificImplementedParamType psr/simple-cache 1 does not declare the types of keys
  */
 final class SimpleCache implements CacheInterface
 {
@@ -88,6 +90,8 @@ final class SimpleCache implements CacheInterface
      *
      * @throws InvalidCacheArgumentException if an argument is invalid
      * @throws CacheException if the request fails
+     *
+     * @psalm-suppress InvalidReturnType, InvalidReturnStatement an array is returned only if its keys are strings
      */
     public function getMultiple($keys, $default = null): iterable
     {

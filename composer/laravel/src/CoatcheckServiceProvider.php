@@ -64,6 +64,7 @@ final class CoatcheckServiceProvider extends ServiceProvider
         $this->app->bindIf(SchedulerMutex::class, EventMutex::class);
         // Laravel rebinds the driver closures to its managers, so they must not be static.
         $addCacheDriver = static function (mixed $cache): void {
+            /** @psalm-suppress TypeDoesNotContainType Mockery is not installed */
             if (!$cache instanceof CacheManager || $cache instanceof LegacyMockInterface) {
                 return; // a test double from Cache::swap() or Cache::shouldReceive()
             }
@@ -97,8 +98,9 @@ final class CoatcheckServiceProvider extends ServiceProvider
         $this->app->terminating($this->app->make(HandlerRegistry::class)->endRequest(...));
         $this->app->make('events')->listen(RequestHandled::class, static function (RequestHandled $event): void {
             $session = $event->request->hasSession() ? $event->request->session() : null;
-            if ($session?->getHandler() instanceof CoatcheckSessionHandler) {
-                $session->getHandler()->removeStaleCookies($event->response, $session->getName(), $session->getId());
+            $handler = $session?->getHandler();
+            if ($handler instanceof CoatcheckSessionHandler) {
+                $handler->removeStaleCookies($event->response, $session->getName(), $session->getId());
             }
         });
         if (class_exists(Route::class)) {
@@ -125,6 +127,7 @@ final class CoatcheckServiceProvider extends ServiceProvider
         // A store that names a connection was a Redis store itself. Any other stands in for "redis".
         $redis = isset($settings['connection']) ? $settings : $settings + ($config->get('cache.stores.redis') ?? []);
         $connection = $redis['connection'] ?? null;
+        /** @psalm-suppress TooManyArguments Laravel 8 ignores the settings, which later versions take */
         $repository = new CoatcheckRepository(new CoatcheckStore(
             $app->make(ClientRegistry::class)->get($settings['dsn'] ?? null),
             (string) ($redis['prefix'] ?? $config->get('cache.prefix', '')),

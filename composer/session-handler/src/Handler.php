@@ -100,7 +100,11 @@ final class Handler implements
         return true;
     }
 
-    /** An empty ID is a missing session. Applications pass one for a user who has never logged in. */
+    /**
+     * An empty ID is a missing session. Applications pass one for a user who has never logged in.
+     *
+     * @psalm-suppress MethodSignatureMismatch PHP allows a wider parameter type
+     */
     public function read(?string $id): string|false
     {
         if ($id === null || $id === '') {
@@ -150,6 +154,7 @@ final class Handler implements
         return !$this->session->isOwnedByProcess() || $this->write($id, $this->session->data());
     }
 
+    /** @psalm-suppress MethodSignatureMismatch PHP allows a wider parameter type */
     public function destroy(?string $id): bool
     {
         if ($id === null || $id === '') {
@@ -318,6 +323,7 @@ final class Handler implements
         if ($keyPath === '' || !$isPhpSession || !is_array($_SESSION ?? null)) {
             return null;
         }
+        /** @psalm-suppress InvalidScalarArgument Psalm misses the check that $_SESSION is defined */
         return SessionLabel::find($_SESSION, $keyPath);
     }
 

@@ -100,6 +100,8 @@ final class DsnServiceFactory
      * @param array<string, mixed> $factoryOptions
      *
      * @throws \InvalidArgumentException if the DSN or an option is invalid
+     *
+     * @psalm-suppress TooManyArguments Symfony 5.4 ignores the factory options, which later versions take
      */
     public static function createSessionHandler(
         array $options,

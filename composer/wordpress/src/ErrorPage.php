@@ -27,6 +27,7 @@ final class ErrorPage
             if (!$isCli) {
                 Process::logError($details);
             }
+            /** @psalm-suppress TypeDoesNotContainType Psalm sees only the default of WP_DEBUG */
             $isVerbose = $isCli || (defined('WP_DEBUG') && constant('WP_DEBUG'));
             $text = $isVerbose ? $details : 'The cause is in the PHP error log. ' . self::ADVICE;
             wp_load_translations_early();

@@ -97,6 +97,7 @@ final class NotOptions
             }
             $lists[$list->key] = $list;
             $names[$list->key] ??= [];
+            /** @psalm-suppress InvalidArrayOffset $name is null only if $list is */
             $names[$list->key] += AllOptions::matches($cacheKey) ? (array) ($values[$key] ?? []) : [$name => true];
         }
         foreach ($lists as $list) {

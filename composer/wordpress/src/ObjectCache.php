@@ -503,6 +503,7 @@ final class ObjectCache
         $keys = array_values(array_filter($keys, fn (int|string $key) => $this->has($group, $key)));
         // Guarded entries can hold a lease instead of a value.
         $values = $keys === [] || isset(NotOptions::GROUPS[$group]) ? null : $this->keyspaceFor($group)->read($group, $keys);
+        /** @var array<array-key, string> */
         return $values === null ? [] : array_filter(array_combine($keys, $values), 'is_string');
     }
 

@@ -226,6 +226,7 @@ final class Connection
         $deadline = Deadline::in(self::PROBE_MICROSECONDS / 1e6);
         $this->sendWhileReceiving(PHP_INT_MAX, $deadline);
         try {
+            /** @psalm-suppress RedundantCondition sendWhileReceiving() may have reset it */
             if ($this->unresponsiveSince !== null) {
                 $this->fillReadBuffer($deadline);
             }
@@ -254,6 +255,7 @@ final class Connection
             @stream_socket_shutdown($this->stream, STREAM_SHUT_RDWR);
         }
         if (is_resource($this->stream)) {
+            /** @psalm-suppress InvalidPropertyAssignmentValue the closed stream is discarded below */
             fclose($this->stream);
         }
         $this->stream = null;
@@ -474,7 +476,11 @@ final class Connection
         stream_set_timeout($this->stream, intdiv($remaining, 1_000_000), $remaining % 1_000_000);
     }
 
-    /** Drains responses while writing, to avoid a deadlock when both socket buffers are full. */
+    /**
+     * Drains responses while writing, to avoid a deadlock when both socket buffers are full.
+     *
+     * @psalm-suppress RedundantCondition other code may close the stream during a wait
+     */
     private function sendWhileReceiving(int $maxFrameBytes, Deadline $deadline): void
     {
         stream_set_blocking($this->stream, false);
@@ -533,6 +539,7 @@ final class Connection
     private function awaitIo(Deadline $deadline, bool $orWritable): void
     {
         $remaining = $deadline->remainingMicroseconds();
+        /** @var list<resource> $read */
         $read = [$this->stream];
         $write = $orWritable ? $read : null;
         $this->signals->allowDuringYield(static function () use ($read, $write, $remaining): void {

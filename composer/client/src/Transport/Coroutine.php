@@ -39,6 +39,8 @@ final class Coroutine
     /**
      * Without a hook, the application may rely on no other coroutine running during its I/O. A wait
      * counts as a sleep, which is what the Redis locks do between their attempts.
+     *
+     * @psalm-suppress UndefinedConstant Swoole defines the flags
      */
     public static function mayYield(bool $isWait): bool
     {

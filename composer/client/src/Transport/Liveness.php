@@ -188,7 +188,8 @@ final class Liveness
         @fwrite($stream, StreamTransport::encodeHello(1, ['liveness' => 0, 'lock_liveness' => true]));
         @stream_socket_shutdown($stream, STREAM_SHUT_WR); // so that it does not occupy a connection slot
         $id = $this->decodeId($this->peekResponse($stream));
-        if ($id !== 0 && $this->id === 0) { // another coroutine may have been faster
+        /** @psalm-suppress RedundantCondition another coroutine may have been faster */
+        if ($id !== 0 && $this->id === 0) {
             $this->id = $id;
             $this->stream = $stream;
         }

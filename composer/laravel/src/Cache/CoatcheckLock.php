@@ -150,6 +150,8 @@ final class CoatcheckLock extends Lock
      *
      * @return string|null this object's owner token if it holds the lock, an empty string if
      *     another owner does, or null if the lock is free
+     *
+     * @psalm-suppress ImplementedReturnTypeMismatch Laravel's own locks return null too
      */
     protected function getCurrentOwner()
     {

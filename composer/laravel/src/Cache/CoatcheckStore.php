@@ -73,7 +73,7 @@ final class CoatcheckStore extends TaggableStore implements LockProvider, Flushe
     /**
      * Reads many values in one round trip.
      *
-     * @param array<array-key, string|int> $keys
+     * @param array<array-key, mixed> $keys
      * @return array<array-key, mixed> a value for each key; null for a miss
      *
      * @throws CoatcheckException if the request fails

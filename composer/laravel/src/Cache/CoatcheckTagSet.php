@@ -39,6 +39,7 @@ final class CoatcheckTagSet extends TagSet
     public function findIds(): ?array
     {
         $ids = $this->values->tagIds->mget($this->keys);
+        /** @var array<string, string>|null */
         return \in_array(null, $ids, true) ? null : $ids;
     }
 
@@ -52,6 +53,7 @@ final class CoatcheckTagSet extends TagSet
     public function findOrCreateIds(): array
     {
         $ids = $this->values->tagIds->mget($this->keys);
+        /** @var list<string> */
         return array_values(array_replace($ids, $this->createIds(array_keys($ids, null, true))));
     }
 

@@ -19,6 +19,7 @@ trait CreatesLimiters
      */
     public function funnel($name)
     {
+        /** @psalm-suppress InvalidArgument the store takes the place of the Redis connection */
         return new Funnel($this->getStore(), Arguments::toName($name));
     }
 
@@ -30,6 +31,7 @@ trait CreatesLimiters
      */
     public function throttle($name)
     {
+        /** @psalm-suppress InvalidArgument the store takes the place of the Redis connection */
         return new Throttle($this->getStore(), Arguments::toName($name));
     }
 }

@@ -39,7 +39,8 @@ final class AtomicRateLimiter extends RateLimiter
     }
 
     /**
-     * @param int $decaySeconds the TTL, if this call creates the counter; 0 or less creates none
+     * @param \DateTimeInterface|\DateInterval|numeric|null $decaySeconds the TTL, if this call creates
+     *     the counter; 0 or less creates none
      * @return int the number of hits so far
      *
      * @throws \Coatcheck\Exception if the request fails

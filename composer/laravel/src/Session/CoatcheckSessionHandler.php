@@ -113,6 +113,8 @@ final class CoatcheckSessionHandler implements \SessionHandlerInterface, Existen
      *
      * @throws BusyException if the lock wait times out and lock_failure is "fail"
      * @throws CoatcheckException if the request fails
+     *
+     * @psalm-suppress MethodSignatureMismatch PHP allows a wider parameter type
      */
     public function read(?string $id): string
     {
@@ -175,7 +177,11 @@ final class CoatcheckSessionHandler implements \SessionHandlerInterface, Existen
         return $isSaved;
     }
 
-    /** @throws CoatcheckException if the request fails */
+    /**
+     * @throws CoatcheckException if the request fails
+     *
+     * @psalm-suppress MethodSignatureMismatch PHP allows a wider parameter type
+     */
     public function destroy(?string $id): bool
     {
         if ($id === null || !SessionParams::isValidId($id)) {
@@ -236,7 +242,7 @@ final class CoatcheckSessionHandler implements \SessionHandlerInterface, Existen
     }
 
     /** The daemon removes expired sessions itself. */
-    public function gc(int $lifetimeSeconds): int
+    public function gc(int $max_lifetime): int
     {
         return 0;
     }

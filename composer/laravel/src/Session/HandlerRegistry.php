@@ -38,6 +38,7 @@ final class HandlerRegistry
             }
         }
         $selected ??= $createHandler();
+        /** @psalm-suppress InaccessibleProperty this modifies the map, not the readonly property */
         $this->settingsByHandler[$selected] = $settings;
         return $selected;
     }

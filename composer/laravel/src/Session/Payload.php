@@ -145,7 +145,7 @@ final class Payload
                 $result[$key] = $value;
             }
         }
-        $flashedKeys = [...Arr::get($target, '_flash.old', []), ...Arr::get($after, '_flash.old', [])];
+        $flashedKeys = array_merge(Arr::get($target, '_flash.old', []), Arr::get($after, '_flash.old', []));
         $result['_flash']['old'] = array_values(array_unique($flashedKeys));
         return $result;
     }
@@ -160,7 +160,7 @@ final class Payload
     /** Returns $before without the flashed values that $after no longer has. */
     private static function omitAgedFlashData(array $before, array $after): array
     {
-        foreach ([...Arr::get($before, '_flash.old', []), ...Arr::get($before, '_flash.new', [])] as $key) {
+        foreach (array_merge(Arr::get($before, '_flash.old', []), Arr::get($before, '_flash.new', [])) as $key) {
             if (!Arr::has($after, $key)) {
                 Arr::forget($before, $key);
             }

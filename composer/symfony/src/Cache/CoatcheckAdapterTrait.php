@@ -29,7 +29,7 @@ trait CoatcheckAdapterTrait
     private bool $hasDefaultMarshaller;
 
     /**
-     * @param array<string, mixed> $options see Client::connect()
+     * @param array<mixed> $options see Client::connect()
      *
      * @throws \InvalidArgumentException if the DSN or an option is invalid
      */
@@ -136,6 +136,7 @@ trait CoatcheckAdapterTrait
             try {
                 $values[$id] = $this->marshaller->unmarshall($stored);
             } catch (\Exception $e) {
+                /** @psalm-suppress InternalMethod logs a failure as Symfony's adapters do */
                 CacheItem::log($this->logger, 'Failed to fetch key "{key}": ' . $e->getMessage(), [
                     'key' => $id, 'exception' => $e, 'cache-adapter' => get_debug_type($this),
                 ]);

@@ -23,6 +23,8 @@ use Symfony\Component\Cache\PruneableInterface;
  *
  * The parent class is internal to Symfony and may change in a minor release, so composer.json
  * conflicts with versions of symfony/cache that are newer than the tested ones.
+ *
+ * @psalm-suppress InternalClass, InternalMethod
  */
 final class CoatcheckTagAwareAdapter extends AbstractTagAwareAdapter implements PruneableInterface
 {

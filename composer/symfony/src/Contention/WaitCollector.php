@@ -18,6 +18,7 @@ final class WaitCollector extends DataCollector
     public function collect(Request $request, Response $response, ?\Throwable $exception = null): void
     {
         // The profiler collects after each sub-request too, and the main request comes last.
+        /** @psalm-suppress InvalidOperand the parent class allows other types, but this one stores only a list */
         $this->data = [...$this->data, ...RequestContext::takeWaits()];
     }
 

@@ -17,6 +17,7 @@ final class Configuration implements ConfigurationInterface
     public function getConfigTreeBuilder(): TreeBuilder
     {
         $tree = new TreeBuilder('coatcheck');
+        /** @var ArrayNodeDefinition $root */
         $root = $tree->getRootNode();
         $root->children()->scalarNode('dsn')
             ->info('The daemon socket, with options for Client::connect() in the query; default: coatcheck.socket in php.ini.')
@@ -90,6 +91,7 @@ final class Configuration implements ConfigurationInterface
 
     private static function createSection(string $name): ArrayNodeDefinition
     {
+        /** @var ArrayNodeDefinition $section */
         $section = (new TreeBuilder($name))->getRootNode();
         $section->addDefaultsIfNotSet();
         return $section;

@@ -31,6 +31,7 @@ final class NonEvictablePoolsPass implements CompilerPassInterface
     /** @throws InvalidArgumentException if a configured pool does not exist */
     public function process(ContainerBuilder $container): void
     {
+        /** @var list<string> $configured */
         $configured = $container->getParameter('coatcheck.cache.non_evictable_pools');
         foreach ($configured as $name) {
             if (!$container->has($name)) {

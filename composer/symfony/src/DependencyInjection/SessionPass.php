@@ -27,6 +27,7 @@ final class SessionPass implements CompilerPassInterface
         if (!$container->hasDefinition('coatcheck.session_handler')) {
             return;
         }
+        /** @var array<string, mixed> $options */
         $options = $container->getParameter('coatcheck.session.options');
         $options['firewall_contexts'] ??= self::findFirewallContexts($container);
         $container->setParameter('coatcheck.session.options', $options);

@@ -287,6 +287,7 @@ final class CoatcheckSessionHandler extends AbstractSessionHandler
             return false;
         }
         $request = $this->requests?->getMainRequest();
+        /** @psalm-suppress TooManyArguments Symfony 5.4 reads the argument with func_get_arg() */
         $ownId = $request?->hasSession(true) ? $request->getSession()->getId() : session_id();
         $isVisitorKnown = $this->requests !== null || $ownId !== '';
         // A decorator may have changed the ID that PHP asked for.

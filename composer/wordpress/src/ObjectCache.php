@@ -43,9 +43,11 @@ final class ObjectCache
      *
      * Objects are cloned on write and on read, so callers cannot mutate a cached object.
      *
+     * It has no declared type, because PHP can crash on unsetting a nested element of an unset typed property.
+     *
      * @var array<array-key, array<array-key, mixed>>|null
      */
-    public ?array $cache = [];
+    public $cache = [];
     public int $cache_hits = 0;
     public int $cache_misses = 0;
 

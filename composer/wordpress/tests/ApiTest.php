@@ -334,6 +334,22 @@ final class ApiTest extends CacheTestCase
         self::assertLessThan(400_000, end($usage) - $usage[0]);
     }
 
+    public function testWorksAfterCachePropertyIsUnset(): void
+    {
+        $cache = $this->request();
+        $cache->set('key', 'value', 'g');
+        unset($cache->cache);
+        self::assertFalse($cache->get('missing', 'g'));
+        unset($cache->cache);
+        self::assertFalse($cache->incr('missing', 1, 'g'));
+        unset($cache->cache);
+        self::assertFalse($cache->replace('missing', 'value', 'g'));
+        unset($cache->cache);
+        self::assertSame('value', $cache->get('key', 'g'));
+        unset($cache->cache);
+        self::assertTrue($cache->delete('key', 'g'));
+    }
+
     public function testRunningRequestObservesConcurrentFlush(): void
     {
         $cache = $this->request();

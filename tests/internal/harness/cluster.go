@@ -2,6 +2,7 @@ package harness
 
 import (
 	"fmt"
+	"math"
 	"net"
 	"net/http"
 	"os"
@@ -148,6 +149,21 @@ func (c *Cluster) AwaitFailover() {
 		}
 		return led == groups, fmt.Sprint(led, " groups")
 	})
+}
+
+// AwaitBalance waits until a new cluster has handed each group to its preferred leader.
+func (c *Cluster) AwaitBalance() {
+	c.t.Helper()
+	for _, server := range c.Servers {
+		Eventually(c.t, Timeout, "the server leads a third of the groups", func() (bool, string) {
+			led := server.Metric("coatcheck_cluster_groups_led")
+			return math.Abs(led-groups/3.0) < 1, fmt.Sprint(led, " groups")
+		})
+	}
+	c.AwaitFailover()
+	for _, server := range c.Servers {
+		server.AwaitMetric("coatcheck_cluster_groups_under_replicated", 0)
+	}
 }
 
 // BreakQuorum kills two servers, and waits until the agent knows that every group has lost its

@@ -32,6 +32,9 @@ func TestDoctor_PassesHealthyInstallation(t *testing.T) {
 	check.RequireRoot(t, "run pools as several users")
 	harness.RequirePHP(t)
 	d := harness.StartDaemon(t, "socket_mode = '0666'\ndata = 'DIR/data'\n[memory]\nlimit = '64MiB'")
+	if d.Cluster != nil {
+		d.Cluster.AwaitBalance() // a change of leader causes a brief warning
+	}
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	harness.Must(t, err)
 	harness.Must(t, listener.Close())

@@ -438,8 +438,13 @@ func (c *Conn) closeOnWriteError(err error) error {
 // Reject sends the error response in Out and closes the connection.
 func (c *Conn) Reject() {
 	if c.Flush() == nil {
-		c.server.lingerAndClose(c.nc)
+		c.server.lingerAndClose(c.nc, lingerTimeout, maxLingerBytes)
 	}
+}
+
+// DiscardAndClose closes the connection in the background, after discarding the rest of a request.
+func (c *Conn) DiscardAndClose(timeout time.Duration, maxBytes int64) {
+	c.server.lingerAndClose(c.nc, timeout, maxBytes)
 }
 
 // RawConn provides access to the underlying file descriptor.

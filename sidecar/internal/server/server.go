@@ -145,7 +145,7 @@ const (
 
 // lingerAndClose discards a rejected client's input before closing the connection. Otherwise the
 // client's write would fail, and it might never read the error response.
-func (s *Server) lingerAndClose(nc net.Conn) {
+func (s *Server) lingerAndClose(nc net.Conn, timeout time.Duration, maxBytes int64) {
 	halfCloser, ok := nc.(interface{ CloseWrite() error })
 	lingering := s.lingering.Add(1)
 	if !ok || lingering > maxLingering {
@@ -156,9 +156,9 @@ func (s *Server) lingerAndClose(nc net.Conn) {
 	go func() {
 		defer s.lingering.Add(-1)
 		defer nc.Close()
-		nc.SetReadDeadline(time.Now().Add(lingerTimeout))
+		nc.SetReadDeadline(time.Now().Add(timeout))
 		if halfCloser.CloseWrite() == nil {
-			_, _ = io.CopyN(io.Discard, nc, maxLingerBytes) // EOF and timeout are both expected
+			_, _ = io.CopyN(io.Discard, nc, maxBytes) // EOF and timeout are both expected
 		}
 	}()
 }

@@ -44,6 +44,14 @@ func TestPHPRedis(t *testing.T) {
 	}
 }
 
+// If its write failed instead, phpredis would return false for this command and all later ones.
+func TestPHPRedis_ThrowsAndReconnectsAfterLargeCommand(t *testing.T) {
+	requirePHP(t, hasPHPRedis, "the redis extension")
+	if got := run(t, "php", "php/large_command.php", startEndpoint(t).resp); got != "LIMIT, deleted 1" {
+		t.Error(got)
+	}
+}
+
 func TestLaravel_CacheAndLock(t *testing.T) {
 	requirePHP(t, hasPHPRedis, "the redis extension")
 	requirePHP(t, "@include 'Illuminate/Container/autoload.php'; @include 'Illuminate/Cache/autoload.php'; @include 'Illuminate/Redis/autoload.php'; "+

@@ -22,6 +22,8 @@ const (
 	maxRetainedPlan = 16
 	// minBytesPerSecond is the transfer rate used to extend the read deadline of large commands.
 	minBytesPerSecond = 1 << 20
+	// maxDiscardedBytes is the size of the largest value that Redis accepts.
+	maxDiscardedBytes = 512 << 20
 )
 
 // conn holds the state of one client connection. It implements server.Protocol.
@@ -46,6 +48,7 @@ type conn struct {
 	elements int             // reply elements written; paces yielding
 	aborted  errorReply      // why the current command stopped with an incomplete result
 	quit     bool
+	closeErr error // the reason that was sent before closing, if any
 
 	call   call // the current command, outside of MULTI
 	plan   []command.Command
@@ -97,9 +100,20 @@ func (c *conn) grantAccess() errorReply {
 
 func (c *conn) serve() {
 	defer c.releaseQuotas()
-	defer c.Close()
+	defer c.closeSocket()
 	defer c.client.Close()
 	c.Run()
+}
+
+// closeSocket lets a client finish sending a command that exceeds a limit, so that it reads the error.
+// After a failed write, phpredis would return false for every command, and neither throw nor reconnect.
+func (c *conn) closeSocket() {
+	exceedsLimit := errors.Is(c.closeErr, errLargeCommand) || errors.Is(c.closeErr, server.ErrInputBufferFull)
+	if exceedsLimit && c.authenticated {
+		c.DiscardAndClose(c.s.cfg.Timeout, maxDiscardedBytes)
+		return
+	}
+	c.Close()
 }
 
 func (c *conn) releaseQuotas() {
@@ -230,6 +244,7 @@ func (c *conn) AppendCloseReason(err error) {
 		c.s.cfg.Metrics.malformed.Inc()
 		c.Warn("connection closed: protocol error", "error", err)
 	}
+	c.closeErr = err
 	c.w.fail(closeReply(err))
 }
 

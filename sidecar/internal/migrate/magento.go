@@ -45,6 +45,10 @@ func (r *redisStore) putHash(ctx context.Context, s Session, ttl time.Duration) 
 
 // decodeMagentoField is like decodeItem, for the data field of a hash.
 func (p PHP) decodeMagentoField(id string, field []byte, expires time.Time, skipped Tally) *Session {
+	if !p.isSessionID(id) { // the handler accepts any cookie, so a visitor could make the import fail
+		skipped[NotSession]++
+		return nil
+	}
 	data, err := decompressMagento(field, p.maxSessionBytes())
 	if errors.Is(err, errTooLarge) {
 		skipped[TooLarge]++

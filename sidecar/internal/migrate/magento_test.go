@@ -71,7 +71,7 @@ func TestMagento_ReportsEveryPossibleLoss(t *testing.T) {
 		{name: "string", command: []any{"SET", "id", "n|i:1;"}, want: NotSession},
 		{name: "lzf", command: []any{"HSET", "id", "data", ":lz:\x05n|i:1;"}, want: Undecodable},
 		{name: "unknown library", command: []any{"HSET", "id", "data", ":zs:n|i:1;"}, want: Undecodable},
-		{name: "custom ID", command: []any{"HSET", "api_1", "data", "n|i:1;"}, want: InvalidID},
+		{name: "forged cookie", command: []any{"HSET", "a.b", "data", "n|i:1;"}, want: NotSession},
 	} {
 		check.Must(t, client.FlushDB(t.Context()).Err())
 		check.Must(t, client.Do(t.Context(), tc.command...).Err())

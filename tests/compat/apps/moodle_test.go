@@ -157,6 +157,16 @@ func TestMoodleGuide_ReadOnlyRequestOverwritesNothing(t *testing.T) {
 	m.expectPage(id, 2, 4)
 }
 
+// Moodle ends a user's sessions in a loop, which an exception would abort.
+func TestMoodleGuide_EndsALoginWithoutTheDaemon(t *testing.T) {
+	t.Parallel()
+	m := startMoodle(t, startMoodleDaemon(t))
+	id := m.logIn(2)
+	m.daemon.Stop()
+	m.expectCron("destroy "+id+" 2>cron.log", fmt.Sprintf("[true,[%q]]", id))
+	runShell(t, m.dir, "grep 'coatcheck at' cron.log")
+}
+
 func TestMoodleGuide_CronEndsSessions(t *testing.T) {
 	t.Parallel()
 	for _, tc := range []struct{ version, endOne, endAll, result string }{

@@ -144,7 +144,8 @@ func TestInputBuffer_IsLimitedPerTenant(t *testing.T) {
 	chunk := make([]byte, 1<<20)
 	for socket, header := range map[string]string{"s": string(hello()) + string(partialFrame(16<<20)), "resp": "*2\r\n$4\r\nECHO\r\n$16000000\r\n"} {
 		t.Run(socket, func(t *testing.T) {
-			d := harness.StartDaemon(t, "limits.input_buffer = '32MiB'\nresp = 'unix:DIR/resp'\n[tenants.b]\nsocket = 'DIR/b'\n")
+			// The memory limit bounds garbage. Without it, growth depends on how soon the collector is retuned.
+			d := harness.StartDaemon(t, "memory.limit = '64MiB'\nlimits.input_buffer = '32MiB'\nresp = 'unix:DIR/resp'\n[tenants.b]\nsocket = 'DIR/b'\n")
 			measureGrowth := trackGrowth(d)
 			conns := connect(t, d, socket, 500, func(nc net.Conn) error {
 				io.WriteString(nc, header)

@@ -109,11 +109,16 @@ func TestFinishRequest_HoldsLockUntilScriptExits(t *testing.T) {
 }
 
 func TestSession_16MiBRoundTrip(t *testing.T) {
-	t.Parallel()
+	if !harness.IsAgentRun() { // four daemons need the processors to meet the cluster's deadline
+		t.Parallel()
+	}
 	s := startSite(t, siteConfig{
 		ini:    []string{"coatcheck.timeout_ms=60000"},
 		daemon: "limits.max_frame = '17MiB'\n",
 	})
+	if s.Differs("Large writes") {
+		s.Cluster.AwaitBalance()
+	}
 	v := s.visitor()
 	for n := range 2 { // the second request checks what the first one stored
 		resp := v.get("cluster_count.php", fmt.Sprint("size=", 16<<20)).MustBeOK(t)

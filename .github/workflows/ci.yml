@@ -35,7 +35,7 @@ jobs:
     with:
       target: test SUITE=${{ matrix.suite }}
 
-  # Unlike the emulator of the arm64 suite, this runner has ARM's memory ordering.
+  # Unlike an emulator, this runner has ARM's memory ordering.
   arm64:
     strategy:
       fail-fast: false

@@ -70,10 +70,13 @@ func (cl *cluster) stallRepeatedly(strike stall, maxLength time.Duration) (spare
 
 func (cl *cluster) countElections() float64 { return cl.sumMetric("coatcheck_cluster_elections_total") }
 
-// awaitSafeToStop runs the command of the rolling upgrade in docs/guides/cluster.md.
+// awaitSafeToStop runs the command of the rolling upgrade in docs/guides/cluster.md. It allows for
+// the two probations for which a hang counts. Even among equal servers, one can hang during the bootstrap:
+// it sends nothing until a change of voters is durable, which takes several fsyncs.
 func (n *node) awaitSafeToStop() {
 	n.cluster.t.Helper()
-	cmd := exec.Command(harness.Binary, "cluster", "safe-to-stop", "--wait", recoveryTimeout.String(), "--socket", n.Socket())
+	wait := recoveryTimeout + 2*n.cluster.config.probation
+	cmd := exec.Command(harness.Binary, "cluster", "safe-to-stop", "--wait", wait.String(), "--socket", n.Socket())
 	if output, err := cmd.CombinedOutput(); err != nil {
 		n.cluster.t.Fatalf("%s is not safe to stop: %v: %s", n, err, output)
 	}

@@ -14,7 +14,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        suite: [fuzz, all-memory, chaos, chaos-cluster, seeds, soak, soak-limit, agents, apps, matrix, fresh, kubernetes, docker]
+        suite: [fuzz, all-memory, chaos, chaos-cluster, seeds, soak, soak-limit, agents, apps, matrix, arm64, fresh, kubernetes, docker]
     uses: ./.github/workflows/make.yml
     with:
       target: test SUITE=${{ matrix.suite }}

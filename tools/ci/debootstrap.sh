@@ -3,7 +3,8 @@
 #
 #   tools/ci/debootstrap.sh RELEASE DIRECTORY [PACKAGE...]
 #
-# Requires root. Uses the host's apt mirror and proxy settings.
+# Requires root. Uses the host's apt mirror and proxy settings. DEBIAN_ARCH selects another
+# architecture, whose programs the host must be able to run.
 set -euo pipefail
 
 release=$1 root=$2
@@ -17,7 +18,7 @@ rm -rf "$root.part"
 mkdir -p "$(dirname "$root")"
 # The private mount namespace keeps debootstrap's mounts from leaking to the host.
 unshare --mount --propagation private debootstrap --variant=minbase ${include:+"--include=$include"} \
-    "$release" "$root.part" "$mirror" >"$root.log" 2>&1 || {
+    ${DEBIAN_ARCH:+"--arch=$DEBIAN_ARCH"} "$release" "$root.part" "$mirror" >"$root.log" 2>&1 || {
     tail -n 5 "$root.log" >&2
     exit 1
 }

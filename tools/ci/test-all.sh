@@ -38,6 +38,7 @@ fuzz           daemon extension
 browser        daemon extension packaging
 apps           daemon extension packages
 portable       daemon extension packages
+arm64          daemon extension
 kubernetes     daemon packaging
 docker         daemon extension packaging
 fresh          daemon extension packages packaging

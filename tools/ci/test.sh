@@ -36,6 +36,7 @@ agents         test             the node, framework, differential and package te
 apps           apps             MediaWiki, DokuWiki, phpMyAdmin and others under nginx (needs root)
 matrix         -                PHP 8.1 to 8.6, with old and new frameworks; ONLY selects a part (needs root)
 portable       test,portable    the fallbacks for macOS, and cross-compilation
+arm64          arm64            the arm64 daemon and extension under emulation (needs root)
 fresh          -                the README on minimal Debian 12 and 13 systems (needs root; 45 minutes)
 deb            -                the packages and the operator guides in a booted Debian (needs root; 5 minutes)
 release        test,release     the release artifacts, and the framework guides with Composer (needs root)
@@ -168,6 +169,7 @@ run_matrix() {
     tools/ci/matrix/run.sh "${parts[@]}"
 }
 run_portable() { tools/ci/portable.sh; }
+run_arm64() { tests/dist/arm64/run.sh; }
 run_fresh() { tests/dist/fresh/run.sh; }
 run_deb() { tests/dist/deb/run.sh; }
 run_release() { tools/packaging/build.sh release && tests/dist/release/run.sh; }

@@ -173,6 +173,48 @@ final class ConcurrentWriteTest extends DifferentialTestCase
         self::assertStringContainsString('"reason":"destroyed"', $this->log->lines[0]);
     }
 
+    public function testStartingAgainAfterAWorkersRequestDoesNotUndoLogout(): void
+    {
+        $worker = $this->createNextHost();
+        self::serveUnblocked($worker, $this->id, static fn (Store $session) => $session->put('user', 1));
+        $this->request(static fn (Store $session) => $session->invalidate());
+        $this->show();
+        $session = $worker->make('session')->driver();
+        $session->start();
+        $session->save();
+        self::assertSame([], $this->show('user'));
+    }
+
+    public function testStartingARegeneratedSessionAgainDoesNotUndoLogout(): void
+    {
+        $worker = $this->createNextHost();
+        self::serveUnblocked($worker, $this->id, function (Store $stream): void {
+            $stream->put('user', 1);
+            $stream->regenerate();
+            $stream->save();
+            $this->id = $stream->getId();
+            $this->request(static fn (Store $session) => $session->invalidate());
+            $stream->start();
+        });
+        self::serveUnblocked($worker, $this->id, static fn (Store $guest) => $guest->put('cart', 1));
+        self::assertSame(['cart' => 1], $this->show('cart', 'user'));
+    }
+
+    public function testRegeneratedSessionCanBeStartedAgain(): void
+    {
+        $this->assertOnBothDrivers(['last_seen' => 1, 'order' => 7], function (): array {
+            $this->request(function (Store $stream): void {
+                $stream->regenerate();
+                $stream->save();
+                $this->id = $stream->getId();
+                $this->request(static fn (Store $poll) => $poll->put('last_seen', 1));
+                $stream->start();
+                $stream->put('order', 7);
+            });
+            return $this->show('last_seen', 'order');
+        });
+    }
+
     public function testWritingNothingToAnUnreadSessionLogsItsVisitorOut(): void
     {
         foreach (['', serialize([])] as $data) {

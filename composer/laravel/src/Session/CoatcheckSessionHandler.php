@@ -46,8 +46,8 @@ final class CoatcheckSessionHandler implements \SessionHandlerInterface, Existen
     private array $sessions = [];
 
     /**
-     * True between requests. The previous request's sessions are retained until the next read, so
-     * that a late save still carries its fencing token.
+     * True between requests. The previous request's sessions are retained until the next request
+     * reads, so that a late save still carries its fencing token.
      */
     private bool $hasRequestEnded = false;
 
@@ -121,8 +121,9 @@ final class CoatcheckSessionHandler implements \SessionHandlerInterface, Existen
         if ($id === null || !SessionParams::isValidId($id)) {
             return '';
         }
-        if ($this->hasRequestEnded) {
+        if ($this->hasRequestEnded && !$this->request->isAbsent()) {
             $this->sessions = [];
+            $this->created = null;
             $this->hasRequestEnded = false;
             $this->isStale = [];
             $this->lastError = null;
@@ -135,11 +136,11 @@ final class CoatcheckSessionHandler implements \SessionHandlerInterface, Existen
         if (!isset($this->sessions[$id]) && $this->request->isOtherVisitor($id, $this)) {
             return $this->readOutsideRequest($id, false);
         }
-        $session = $this->sessions[$id] ?? null;
+        $session = $this->sessions[$id] ?? ($this->created?->id === $id ? $this->created : null);
         if ($session === null || !$session->isOwnedByProcess()) {
             $session = $this->createSession($id);
-            $this->sessions[$id] = $session;
         }
+        $this->sessions[$id] = $session;
         $opened = $session->reopen(match (true) {
             $isReadOnly => SessionOptions::UNLOCKED,
             $this->request->usesMergeMode() => SessionOptions::MERGE,

@@ -10,6 +10,7 @@ use Coatcheck\Client\Tests\Support\Thrown;
 use Coatcheck\Exception as CoatcheckException;
 use Coatcheck\Laravel\Tests\Support\CustomStartSession;
 use Coatcheck\Laravel\Tests\Support\LaravelTestCase;
+use Coatcheck\Laravel\Tests\Support\Site;
 use Illuminate\Container\Container;
 use Illuminate\Foundation\Application;
 use Illuminate\Foundation\Bootstrap\SetRequestForConsole;
@@ -120,6 +121,26 @@ final class OutsideRequestTest extends LaravelTestCase
         self::assertTrue($this->client()->sessionExists($session->getId(), $this->prefix), 'new ID');
     }
 
+    public function testReadOnlyHomePageDoesNotDiscardTheWritesOfCommands(): void
+    {
+        $app = $this->createConsoleApplication(['coatcheck.session' => ['prefix' => $this->prefix, 'read_only' => ['/']]]);
+        $session = $this->startSession($app);
+        $session->put('n', 2);
+        $session->save();
+        self::assertSame(2, $this->startSession($this->createConsoleApplication())->get('n'));
+    }
+
+    public function testSessionStaysReadOnlyAfterItsRequest(): void
+    {
+        $site = new Site($this->createApplication(['coatcheck.session' => ['prefix' => $this->prefix, 'read_only' => ['/']]]));
+        $site->handle($this->id, static fn () => null);
+        $site->app->terminate();
+        $session = $this->startSession($site->app);
+        $session->put('n', 2);
+        $session->save();
+        self::assertSame(1, $this->startSession($this->createConsoleApplication())->get('n'));
+    }
+
     public function testSaveAfterFailedRereadOnAReadOnlyRouteDoesNothing(): void
     {
         $daemon = Daemon::start();
@@ -127,7 +148,9 @@ final class OutsideRequestTest extends LaravelTestCase
         $session = $this->startSession($app);
         $session->save();
         $app->make('request')->setRouteResolver(static fn () => (new Route('GET', '/', []))->readOnlySession());
+        $app->make(StartSession::class); // begins the request
         $session->start();
+        $app->terminate();
         $daemon->kill();
         Thrown::by($session->start(...), CoatcheckException::class);
         self::assertTrue($session->getHandler()->write($this->id, 'discarded'));

@@ -282,8 +282,10 @@ final class CoatcheckSessionHandler implements \SessionHandlerInterface, Existen
         $session = $this->sessions[$id] ?? $this->history->find($id);
         unset($this->sessions[$id]);
         $session = $session?->isOwnedByProcess() ? $session : $this->createSession($id);
+        // A command has a request too, whose path is that of the home page.
+        $staysReadOnly = $isReadOnly && $session->isReadonly();
         $opened = $this->history->read($session);
-        if ($isReadOnly) {
+        if ($staysReadOnly) {
             $session->markReadonly();
         }
         return $opened->data;

@@ -314,6 +314,7 @@ final class ConcurrentWriteTest extends DifferentialTestCase
     {
         foreach ([null, '', 'not an ID'] as $id) {
             $this->assertOnBothDrivers('', fn () => $this->request(static function (Store $session) use ($id): string {
+                $session->getHandler()->write($id, '');
                 $session->getHandler()->destroy($id);
                 return $session->getHandler()->read($id);
             }));

@@ -160,9 +160,14 @@ final class CoatcheckSessionHandler implements \SessionHandlerInterface, Existen
      * @return bool false when the session was not saved; see lastError()
      *
      * @throws CoatcheckException if the request fails
+     *
+     * @psalm-suppress MethodSignatureMismatch PHP allows a wider parameter type
      */
-    public function write(string $id, string $data): bool
+    public function write(?string $id, string $data): bool
     {
+        if ($id === null || !SessionParams::isValidId($id)) {
+            return false;
+        }
         if (!array_key_exists($id, $this->sessions)) {
             $session = $this->history->find($id);
             return $session === null

@@ -1,6 +1,8 @@
 package apps
 
 import (
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 
@@ -26,5 +28,21 @@ func TestLaravel_RootCommandEndsSessionsOfUser(t *testing.T) {
 		laptop.expectBody("/count", "1")
 		phone.expectBody("/count", "1")
 		otherUser.expectBody("/count", "2")
+	})
+}
+
+// The pool has one worker, so each request waits for the callback of the previous one.
+func TestLaravel_TerminatingCallbackDoesNotUndoLogout(t *testing.T) {
+	forEachTransport(t, siteConfig{app: "laravel", workers: 1}, func(t *testing.T, s *site) {
+		b := s.newBrowser()
+		b.expectBody("/sign-in?user=7", "signed in")
+		b.expectBody("/count-after-response", "deferred")
+		b.expectBody("/count", "2")
+
+		signal := filepath.Join(s.app, "var", "logged-out")
+		b.expectBody("/count-after-response?until="+signal, "deferred")
+		s.artisan("shop:sign-out", "7")
+		check.Must(t, os.WriteFile(signal, nil, 0o644))
+		b.expectBody("/count", "1")
 	})
 }

@@ -51,6 +51,9 @@ final class CoatcheckSessionHandler implements \SessionHandlerInterface, Existen
      */
     private bool $hasRequestEnded = false;
 
+    /** The request that ended last, whose terminating callbacks may still be running. */
+    private ?\WeakReference $endedRequest = null;
+
     /** The last session that was written without being read. */
     private ?ManagedSession $created = null;
 
@@ -121,7 +124,7 @@ final class CoatcheckSessionHandler implements \SessionHandlerInterface, Existen
         if ($id === null || !SessionParams::isValidId($id)) {
             return '';
         }
-        if ($this->hasRequestEnded && !$this->request->isAbsent()) {
+        if ($this->hasNextRequestBegun()) {
             $this->sessions = [];
             $this->created = null;
             $this->hasRequestEnded = false;
@@ -275,11 +278,20 @@ final class CoatcheckSessionHandler implements \SessionHandlerInterface, Existen
             $this->sessions = array_filter($this->sessions);
         }
         $this->hasRequestEnded = true;
+        $this->endedRequest = $this->request->identity();
     }
 
     public function __destruct()
     {
         $this->endRequest();
+    }
+
+    private function hasNextRequestBegun(): bool
+    {
+        if (!$this->hasRequestEnded || $this->request->isAbsent()) {
+            return false;
+        }
+        return $this->endedRequest === null || $this->endedRequest !== $this->request->identity();
     }
 
     private function readOutsideRequest(string $id, bool $isReadOnly): string

@@ -38,6 +38,13 @@ final class CurrentRequest
         return $this->tracker !== null && !$this->tracker->isHandlingRequest();
     }
 
+    /** @return \WeakReference<Request>|null the same object throughout a request */
+    public function identity(): ?\WeakReference
+    {
+        $request = $this->request();
+        return $request === null ? null : \WeakReference::create($request);
+    }
+
     public function isReadOnly(): bool
     {
         return $this->matches(self::READ_ONLY, $this->readOnlyPaths);

@@ -23,6 +23,7 @@ final class ShopController
             foreach (['count', 'login', 'sign-in', 'logout', 'hang', 'quit', 'fail', 'save-early', 'add', 'cart'] as $name) {
                 $router->get("/$name", self::class . '@' . lcfirst(str_replace('-', '', ucwords($name, '-'))));
             }
+            $router->get('/count-after-response', self::class . '@countAfterResponse');
             $router->get('/peek', self::class . '@peek')->readOnlySession();
         });
         $router->get('/limited', static fn () => 'served')->middleware('Illuminate\Routing\Middleware\ThrottleRequests:3,1');
@@ -37,6 +38,20 @@ final class ShopController
         usleep(1000 * (int) $request->query('hold', '0'));
         $request->session()->put('n', $n);
         return (string) $n;
+    }
+
+    /** Starts the session again in a terminating callback, once the file ?until exists. */
+    public function countAfterResponse(Request $request): string
+    {
+        app()->terminating(static function () use ($request): void {
+            while ($request->query->has('until') && !file_exists($request->query->get('until'))) {
+                usleep(1000);
+            }
+            $request->session()->start();
+            $request->session()->increment('n');
+            $request->session()->save();
+        });
+        return 'deferred';
     }
 
     public function peek(Request $request): string

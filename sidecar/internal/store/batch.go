@@ -10,7 +10,8 @@ import (
 // maxBatchChunk is the number of commands that a non-atomic batch executes between yields.
 const maxBatchChunk = 1000
 
-// batch executes a batch. A large non-atomic batch is split into chunks.
+// batch executes a batch. A large non-atomic batch is split into chunks. An atomic one is rejected
+// as a whole unless there is room for all of its writes.
 func (s *Store) batch(c *command.Batch) command.Result {
 	properties := command.PropertiesOf(c)
 	if properties.ReturnsValue && properties.Mutates {
@@ -18,7 +19,16 @@ func (s *Store) batch(c *command.Batch) command.Result {
 			return command.RefuseSize(command.ResponseTooLarge, n)
 		}
 	}
-	hasRoom := s.makeRoomForBatch(c)
+	total, unevictable := s.estimateBatch(c)
+	owner := s.tenant(c.Keyspace.Tenant)
+	if properties.Atomic && !s.fitsClass(owner, unevictable) {
+		return s.outOfMemory(owner, unevictable)
+	}
+	// A batch that has begun cannot be retried, so it evicts in advance.
+	hasRoom := total.bytes == 0 || s.newEvictor(&c.Header).makeRoom(total)
+	if properties.Atomic && !hasRoom {
+		return s.outOfMemory(owner, total)
+	}
 	size := maxBatchChunk
 	if properties.Atomic {
 		size = len(c.Commands)
@@ -30,11 +40,11 @@ func (s *Store) batch(c *command.Batch) command.Result {
 			break
 		}
 		to := min(from+size, len(c.Commands))
-		done, changed := s.runBatchChunk(c, c.Commands[from:to], results[from:to], hasRoom)
-		if !done {
-			return command.Result{}
+		chunk := s.runBatchChunk(c, c.Commands[from:to], results[from:to], hasRoom, unevictable)
+		if !chunk.Applied {
+			return chunk
 		}
-		r.Changed = r.Changed || changed
+		r.Changed = r.Changed || chunk.Changed
 	}
 	c.Response.Results = results
 	if n := command.ResponseSize(c, r); !properties.Mutates && c.ExceedsResponseLimit(n) {
@@ -51,15 +61,22 @@ func (s *Store) prepareBatch(c *command.Batch) {
 	}
 }
 
-// makeRoomForBatch evicts in advance, because a batch cannot be retried. It reports whether there is
-// room for the estimated writes.
-func (s *Store) makeRoomForBatch(c *command.Batch) bool {
-	need := demand{class: command.EvictableValues} // each command checks the limit of its own class
+// estimateBatch returns the memory that a batch may need, and the part of it that may be unevictable.
+func (s *Store) estimateBatch(c *command.Batch) (total, unevictable demand) {
+	total.class = command.EvictableValues
+	unevictable.class = command.UnevictableValues
 	for _, member := range c.Commands {
 		_, memory := estimateWrite(member)
-		need.bytes += memory
+		total.bytes += memory
+		class := s.valueClass(false, 0)
+		if set, ok := member.(*command.Set); ok && !set.KeepTTL {
+			class = s.valueClass(set.Evictable, max(0, set.TTLMillis, set.At))
+		}
+		if class.IsUnevictable() {
+			unevictable.bytes += memory
+		}
 	}
-	return need.bytes > 0 && s.newEvictor(&c.Header).makeRoom(need)
+	return total, unevictable
 }
 
 // estimateWrite returns how many bytes of data a command stores, and how much memory it may need.
@@ -110,25 +127,34 @@ func (s *Store) estimateResponseSize(c *command.Batch) (size int64) {
 	return size
 }
 
-// runBatchChunk executes commands atomically. done is false if a precondition of the batch fails.
+// runBatchChunk executes commands atomically, unless a precondition of the batch fails.
 func (s *Store) runBatchChunk(
-	c *command.Batch, batch []command.Command, results []command.Result, hasRoom bool,
-) (done, changed bool) {
+	c *command.Batch, batch []command.Command, results []command.Result, hasRoom bool, unevictable demand,
+) command.Result {
 	locked, unlock := lockShards(command.ShardsOf(batch...), s.tenantsOf(batch)...)
 	defer unlock()
 	setBatchTimes(c, batch)
 	if c.IfAllAbsent && !s.allAbsent(batch) {
-		return false, false
+		return command.Result{}
 	}
 	if c.Atomic && !s.checkWatches(batch) {
-		return false, false
+		return command.Result{}
 	}
-	changed = s.recordAtomically(locked, func() {
+	// Concurrent commands may have filled the class while the batch evicted or waited for its shards.
+	isAtomic := c.Atomic || c.IfAllAbsent
+	if owner := s.tenant(c.Keyspace.Tenant); isAtomic && !s.fitsClass(owner, unevictable) {
+		return s.outOfMemory(owner, unevictable)
+	}
+	changed := s.recordAtomically(locked, func() {
 		for i := range batch {
-			results[i] = s.runLocked(batch[i], hasRoom)
+			granted := memoryGrant{coversClass: isAtomic}
+			if hasRoom {
+				_, granted.bytes = estimateWrite(batch[i])
+			}
+			results[i] = s.runLocked(batch[i], granted)
 		}
 	})
-	return true, changed
+	return command.Result{Applied: true, Changed: changed}
 }
 
 // lockShards locks the given shards of each tenant. To prevent deadlocks, shards are always locked
@@ -167,15 +193,13 @@ func (s *Store) allAbsent(batch []command.Command) bool {
 }
 
 // runLocked executes one command of a batch. The caller must have locked its shards.
-func (s *Store) runLocked(c command.Command, hasRoom bool) command.Result {
+func (s *Store) runLocked(c command.Command, granted memoryGrant) command.Result {
 	switch op := c.Op(); {
 	case op.SingleKey():
 		sh := s.shard(c.Head())
-		if hasRoom {
-			_, sh.grantedBytes = estimateWrite(c)
-		}
+		sh.granted = granted
 		r := handlers[op].singleKey(sh, c)
-		sh.grantedBytes = 0
+		sh.granted = memoryGrant{}
 		return r
 	case op.Properties().Flushes:
 		s.tenant(c.Head().Keyspace.Tenant).flush(c)

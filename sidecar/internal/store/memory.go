@@ -143,27 +143,40 @@ func (sh *shard) chargeLock(l *lock, cost int64) {
 	l.charged = cost
 }
 
+// memoryGrant is the room that a batch has made for one of its commands.
+type memoryGrant struct {
+	bytes       int64
+	coversClass bool // the batch has also checked the limit of the class
+}
+
+// fitsClass reports whether a write of a tenant is within the limits of its class.
+func (s *Store) fitsClass(t *tenant, d demand) bool {
+	return d.bytes <= 0 || s.total.fitsClass(d) && t.usage.fitsClass(d)
+}
+
 // fits reports whether a write is within the limits. Nothing is reserved, so concurrent commands
 // can overshoot a limit by their combined size.
 func (sh *shard) fits(d demand) bool {
 	switch {
 	case d.bytes <= 0:
 		return true
-	case d.bytes <= sh.grantedBytes: // even if a concurrent command has taken that room
-		return sh.store.total.fitsClass(d) && sh.tenant.usage.fitsClass(d)
+	case d.bytes <= sh.granted.bytes: // even if a concurrent command has taken that room
+		return sh.granted.coversClass || sh.store.fitsClass(sh.tenant, d)
 	}
 	return sh.store.total.fits(d) && sh.tenant.usage.fits(d)
 }
 
+func (sh *shard) outOfMemory(d demand) command.Result { return sh.store.outOfMemory(sh.tenant, d) }
+
 // outOfMemory returns a rejection that identifies the exceeded limit.
-func (sh *shard) outOfMemory(d demand) command.Result {
-	u := &sh.tenant.usage
+func (s *Store) outOfMemory(t *tenant, d demand) command.Result {
+	u := &t.usage
 	if u.fits(d) {
-		u = &sh.store.total
+		u = &s.total
 	}
 	r := command.RefuseSize(command.Full, d.bytes)
 	r.Memory = &command.MemoryShortage{
-		MemoryUsage: command.MemoryUsage{Bytes: u.bytes.Load(), Limit: u.limit, PerTenant: u != &sh.store.total},
+		MemoryUsage: command.MemoryUsage{Bytes: u.bytes.Load(), Limit: u.limit, PerTenant: u != &s.total},
 		Class:       d.class,
 	}
 	return r

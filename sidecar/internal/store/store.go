@@ -76,7 +76,8 @@ type shard struct {
 	pendingKeys  [][]byte // those that pendingBatch changes; see Store.OnKeyChange
 	isIncidental bool     // see recordIncidentally
 	changed      bool     // the current command emitted a record
-	grantedBytes int64    // the room that makeRoomForBatch made for the current command
+
+	granted memoryGrant // to the current command
 
 	_ [64]byte // prevents false sharing between adjacent shards
 }

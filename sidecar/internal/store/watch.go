@@ -107,7 +107,7 @@ func (s *Store) checkWatches(batch []command.Command) bool {
 		if !ok {
 			continue
 		}
-		s.runLocked(check, false)
+		s.runLocked(check, memoryGrant{})
 		if !check.Response.Unmodified {
 			return false
 		}

@@ -94,6 +94,29 @@ func TestLimits_OutOfMemory(t *testing.T) {
 	c.expect(`get k → "old"`)
 }
 
+// As in Redis. Otherwise a transaction that replaces a value would only delete it.
+func TestLimits_OutOfMemoryAbortsTheWholeTransaction(t *testing.T) {
+	large := make([]byte, 2<<20)
+	rand.Read(large) // incompressible
+	for _, policy := range []string{"noeviction", "allkeys-lru"} {
+		e := startEndpoint(t, "memory.limit = '1MiB'", "memory.eviction = '"+policy+"'")
+		c := dial(t, e.resp)
+		c.expect("hset cart items old → :1")
+		c.expect("multi → +OK")
+		c.expect("del cart → +QUEUED")
+		c.Do("HSET", "cart", "items", string(large))
+		if got := c.Do("EXEC").String(); strings.Count(got, "-OOM") != 2 {
+			t.Errorf("%s: EXEC = %.200s, want OOM for each command", policy, got)
+		}
+		c.expect(`hget cart items → "old"`)
+
+		if got := c.Do("MSETNX", "a", "1", "b", string(large)).String(); !strings.HasPrefix(got, "-OOM") {
+			t.Errorf("%s: MSETNX = %.200s, want OOM", policy, got)
+		}
+		c.expect("exists a b → :0")
+	}
+}
+
 func TestLimits_OutOfMemoryAdvisesEvictionOnlyIfItIsOff(t *testing.T) {
 	large := make([]byte, 2<<20)
 	rand.Read(large) // incompressible

@@ -444,7 +444,8 @@ func (c *conn) doChecked(cmd command.Command) (command.Result, errorReply) {
 func (c *conn) executeBatch(batch *command.Batch) ([]command.Result, errorReply) {
 	batch.Keyspace = c.keyspace
 	r, errReply := c.do(batch)
-	if errReply == "" && r.Reason == command.WriteTooLarge {
+	isRejected := r.Reason == command.WriteTooLarge || r.Reason == command.Full
+	if errReply == "" && isRejected {
 		errReply = resultError(&r)
 	}
 	return batch.Response.Results, errReply

@@ -2,6 +2,7 @@ package redis
 
 import (
 	"bytes"
+	"strings"
 	"unsafe"
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
@@ -122,7 +123,7 @@ func runExec(c *conn, _ [][]byte) errorReply {
 		results, errReply = c.executeBatch(&command.Batch{Commands: c.plan, Atomic: true})
 		if errReply != "" {
 			c.selectDB(db) // planning has applied any queued SELECT
-			return errReply
+			return c.failTransaction(t, errReply)
 		}
 		if len(results) == 0 { // a watched key was modified
 			c.selectDB(db)
@@ -138,6 +139,22 @@ func runExec(c *conn, _ [][]byte) errorReply {
 		req.results = results[from:endOffsets[i]]
 		from = endOffsets[i]
 		c.writeReply(req)
+		if c.shouldAbortReply() {
+			break
+		}
+	}
+	return ""
+}
+
+// failTransaction reports an OOM error once for each command, and returns any other error. phpredis
+// takes every reply to EXEC for an array, and would wait for its elements until it times out.
+func (c *conn) failTransaction(t *transaction, errReply errorReply) errorReply {
+	if !strings.HasPrefix(string(errReply), string(errFull)) {
+		return errReply
+	}
+	c.w.array(len(t.calls))
+	for range t.calls {
+		c.w.fail(errReply)
 		if c.shouldAbortReply() {
 			break
 		}

@@ -19,8 +19,8 @@ func (s *Store) batch(c *command.Batch) command.Result {
 			return command.RefuseSize(command.ResponseTooLarge, n)
 		}
 	}
-	total, unevictable := s.estimateBatch(c)
 	owner := s.tenant(c.Keyspace.Tenant)
+	total, unevictable := s.estimateBatch(c, owner)
 	if properties.Atomic && !s.fitsClass(owner, unevictable) {
 		return s.outOfMemory(owner, unevictable)
 	}
@@ -61,22 +61,33 @@ func (s *Store) prepareBatch(c *command.Batch) {
 	}
 }
 
-// estimateBatch returns the memory that a batch may need, and the part of it that may be unevictable.
-func (s *Store) estimateBatch(c *command.Batch) (total, unevictable demand) {
+// estimateBatch returns the memory that a batch may need, and that of its writes that may be unevictable.
+// The total omits writes that their class has no room for, because evicting for them would be futile.
+func (s *Store) estimateBatch(c *command.Batch, owner *tenant) (total, unevictable demand) {
 	total.class = command.EvictableValues
 	unevictable.class = command.UnevictableValues
+	var refusedBytes int64
 	for _, member := range c.Commands {
 		_, memory := estimateWrite(member)
 		total.bytes += memory
-		class := s.valueClass(false, 0)
-		if set, ok := member.(*command.Set); ok && !set.KeepTTL {
-			class = s.valueClass(set.Evictable, max(0, set.TTLMillis, set.At))
+		if !s.mayBeUnevictable(member) {
+			continue
 		}
-		if class.IsUnevictable() {
-			unevictable.bytes += memory
+		unevictable.bytes += memory
+		if !s.fitsClass(owner, demand{class: unevictable.class, bytes: unevictable.bytes - refusedBytes}) {
+			refusedBytes += memory
 		}
 	}
+	total.bytes -= refusedBytes
 	return total, unevictable
+}
+
+// mayBeUnevictable reports whether a write can leave a value that is not evictable.
+func (s *Store) mayBeUnevictable(c command.Command) bool {
+	if set, ok := c.(*command.Set); ok && !set.KeepTTL {
+		return s.valueClass(set.Evictable, max(0, set.TTLMillis, set.At)).IsUnevictable()
+	}
+	return s.valueClass(false, 0).IsUnevictable()
 }
 
 // estimateWrite returns how many bytes of data a command stores, and how much memory it may need.

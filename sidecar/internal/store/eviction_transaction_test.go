@@ -38,3 +38,18 @@ func TestEviction_LeaderWithoutVictimsAcceptsATransaction(t *testing.T) {
 		t.Error("a transaction was refused although other leaders can make room for it")
 	}
 }
+
+func TestEviction_RejectedWriteOfABatchEvictsNothing(t *testing.T) {
+	fx := newFloodFixture(t, Limits{Total: floodLimit})
+	fx.fillUnevictable()
+	fx.flood("visitor", strings.Repeat("x", 1000))
+	before := fx.store.total.bytes.Load()
+	batch := &command.Batch{Commands: []command.Command{
+		&command.Set{Header: command.ForKey(fx.keyspace, []byte("cart")), Value: randomBytes(floodLimit / 8)},
+	}}
+	fx.apply(batch)
+	if lost := before - fx.store.total.bytes.Load(); lost != 0 {
+		t.Errorf("%d bytes were evicted", lost)
+	}
+	assertRejected(t, "write", batch.Response.Results[0], command.Full)
+}

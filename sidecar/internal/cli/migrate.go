@@ -119,7 +119,8 @@ completes, usually in under a second.
 
 The command fails if a source has no sessions or if a session cannot be copied.
 It is safe to rerun: it never overwrites a session that PHP has used in
-coatcheck, and never revives one that was logged out.
+coatcheck, and never revives one that was logged out, unless the daemon has had
+to evict sessions since.
 
 ` + addressHelp,
 		Example: "  coatcheck import --dry-run tcp://127.0.0.1:6379\n  coatcheck import tcp://127.0.0.1:6379\n" +

@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"fmt"
+	"os/exec"
 	"strings"
 	"testing"
 
@@ -49,8 +50,26 @@ func TestRedisWatch(t *testing.T) {
 	t.Run("keys of several groups", func(t *testing.T) {
 		c := harness.DialRedis(t, cl.nodes[0].Path("resp"))
 		wantReply(t, c.DoString("WATCH", "a", "b", "c", "d"), "+OK")
-		wantReply(t, c.Transact("SET", "a", "1"), "-CROSSSLOT")
+		wantReply(t, c.Transact("SET", "a", "1"), "*[-CROSSSLOT")
 		wantReply(t, c.DoString("EXISTS", "a"), ":0")
+	})
+
+	// After a read timeout, phpredis would reconnect to database 0.
+	t.Run("phpredis receives the error of a transaction", func(t *testing.T) {
+		harness.RequirePHP(t)
+		const script = `$redis = new Redis();
+			$redis->connect($argv[1]);
+			$redis->select(2);
+			$redis->set('k', 'kept');
+			try {
+				$redis->multi()->set('a', 1)->get('b')->incr('c')->hGetAll('d')->exec();
+			} catch (RedisException $e) {
+				echo strtok($e->getMessage(), ' '), ' ', $redis->get('k');
+			}`
+		output, err := exec.Command("php", "-r", script, cl.nodes[0].Path("resp")).CombinedOutput()
+		if err != nil || string(output) != "CROSSSLOT kept" {
+			t.Errorf("got %q, %v; want the error, and then the value in database 2", output, err)
+		}
 	})
 
 	t.Run("Drupal lock", func(t *testing.T) {

@@ -67,7 +67,7 @@ func TestLimits_ReplySize(t *testing.T) {
 		multi → +OK
 		get zeros → +QUEUED
 		get zeros → +QUEUED
-		exec → ` + tooLarge + `
+		exec → *[` + tooLarge + ` ` + tooLarge + `]
 		ping → +PONG`)
 }
 

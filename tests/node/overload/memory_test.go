@@ -178,7 +178,7 @@ func TestMemory_BoundedForCommandsWithManyKeys(t *testing.T) {
 		"DEL":  {many("DEL"), ":0\r\n"},
 		"EXEC": {
 			harness.Command("MULTI") + strings.Repeat(harness.Command("GET", "k"), keys) + harness.Command("EXEC"),
-			"+OK\r\n" + strings.Repeat("+QUEUED\r\n", keys) + fmt.Sprintf("*%d\r\n", keys),
+			"+OK\r\n" + strings.Repeat("+QUEUED\r\n", keys) + fmt.Sprintf("*%d\r\n$-1\r\n", keys),
 		},
 	} {
 		t.Run(name, func(t *testing.T) {

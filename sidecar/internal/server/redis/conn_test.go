@@ -91,7 +91,7 @@ func TestServe_ReportsExecutorErrors(t *testing.T) {
 				t.Errorf("%s: %q, want %s", command, got, class)
 			}
 		}
-		if got := c.feed("MULTI\r\nGET k\r\nEXEC\r\n"); !strings.HasPrefix(got, "+OK\r\n+QUEUED\r\n"+class) {
+		if got := c.feed("MULTI\r\nGET k\r\nEXEC\r\n"); !strings.HasPrefix(got, "+OK\r\n+QUEUED\r\n*1\r\n"+class) {
 			t.Errorf("MULTI: %q", got)
 		}
 	}

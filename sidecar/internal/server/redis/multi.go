@@ -2,7 +2,6 @@ package redis
 
 import (
 	"bytes"
-	"strings"
 	"unsafe"
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
@@ -146,10 +145,10 @@ func runExec(c *conn, _ [][]byte) errorReply {
 	return ""
 }
 
-// failTransaction reports an OOM error once for each command, and returns any other error. phpredis
+// failTransaction reports an error once for each command, or returns it if there is none. phpredis
 // takes every reply to EXEC for an array, and would wait for its elements until it times out.
 func (c *conn) failTransaction(t *transaction, errReply errorReply) errorReply {
-	if !strings.HasPrefix(string(errReply), string(errFull)) {
+	if len(t.calls) == 0 {
 		return errReply
 	}
 	c.w.array(len(t.calls))

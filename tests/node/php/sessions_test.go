@@ -130,7 +130,6 @@ func TestSessionLifecycle_LeaksNoDescriptorsOrLocks(t *testing.T) {
 	t.Parallel()
 	s := startSite(t, siteConfig{
 		workers: 1, pool: []string{"process.dumpable=yes"},
-		ini: []string{"max_execution_time=120"},
 	})
 	v := s.visitor()
 	countFDs := func() int {
@@ -140,8 +139,11 @@ func TestSessionLifecycle_LeaksNoDescriptorsOrLocks(t *testing.T) {
 	}
 	v.get("rounds.php", "rounds=10").MustBeOK(t)
 	before := countFDs()
-	resp := v.get("rounds.php", "rounds=1000").MustBeOK(t)
-	require(t, resp.Number("rounds") == 1000 && resp.Number("n") == 1000, "want 1000 rounds, got %s", resp)
+	// Through an agent, a round waits for a dozen fsyncs, so one request for all of them could time out.
+	for request := range 10 {
+		resp := v.get("rounds.php", "rounds=100").MustBeOK(t)
+		require(t, resp.Number("rounds") == 100 && resp.Number("n") == 100, "request %d: want 100 rounds, got %s", request, resp)
+	}
 	// Allow one extra: the FastCGI connection of the last request may still be open.
 	require(t, countFDs() <= before+1, "%d descriptors before, %d after", before, countFDs())
 	s.awaitStatus("locks", 0)

@@ -119,9 +119,11 @@ final class Daemon
         });
     }
 
+    /** Returns once the daemon responds, because a client that has timed out waits only 100 ms for that. */
     public function resume(): void
     {
         $this->process->signal('CONT');
+        $this->metrics();
     }
 
     /**

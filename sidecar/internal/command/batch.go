@@ -62,8 +62,11 @@ type BatchResponse struct {
 	Errors []error `cbor:"-"`
 }
 
+// IsAtomic reports whether the batch must not be split.
+func (c *Batch) IsAtomic() bool { return c.Atomic || c.IfAllAbsent }
+
 func (c *Batch) refine(p Properties) Properties {
-	p.Atomic = c.Atomic || c.IfAllAbsent
+	p.Atomic = c.IsAtomic()
 	p.Mutates = false
 	p.Durability = Preferred
 	for _, member := range c.Commands {

@@ -152,13 +152,12 @@ func (s *Store) runBatchChunk(
 		return command.Result{}
 	}
 	// Concurrent commands may have filled the class while the batch evicted or waited for its shards.
-	isAtomic := c.Atomic || c.IfAllAbsent
-	if owner := s.tenant(c.Keyspace.Tenant); isAtomic && !s.fitsClass(owner, unevictable) {
+	if owner := s.tenant(c.Keyspace.Tenant); c.IsAtomic() && !s.fitsClass(owner, unevictable) {
 		return s.outOfMemory(owner, unevictable)
 	}
 	changed := s.recordAtomically(locked, func() {
 		for i := range batch {
-			granted := memoryGrant{coversClass: isAtomic}
+			granted := memoryGrant{coversClass: c.IsAtomic()}
 			if hasRoom {
 				_, granted.bytes = estimateWrite(batch[i])
 			}

@@ -24,9 +24,8 @@ func refreshTime(c *command.Header, shard int) {
 // setBatchTimes sets Now on the commands in a chunk of c, whose shards the caller has locked. An
 // atomic batch runs at a single instant; its shards must share a clock.
 func setBatchTimes(c *command.Batch, commands []command.Command) {
-	atomic := c.Atomic || c.IfAllAbsent
 	for i := range commands {
-		if i == 0 || !atomic {
+		if i == 0 || !c.IsAtomic() {
 			refreshTime(&c.Header, command.ShardOfKey(commands[i].Head().Key))
 		}
 		commands[i].Head().Now = c.Now

@@ -46,7 +46,7 @@ func (s *Store) exceedsWriteLimit(c command.Command) bool {
 	if s.maxWriteBytes == 0 {
 		return false
 	}
-	if batch, ok := c.(*command.Batch); ok && !batch.Atomic && !batch.IfAllAbsent && batch.RequestID.IsZero() {
+	if batch, ok := c.(*command.Batch); ok && !batch.IsAtomic() && batch.RequestID.IsZero() {
 		return slices.ContainsFunc(batch.Commands, s.exceedsWriteLimit)
 	}
 	return WriteSize(c) > s.maxWriteBytes

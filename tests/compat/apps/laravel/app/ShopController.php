@@ -17,13 +17,16 @@ use Illuminate\Routing\Router;
  */
 final class ShopController
 {
+    private const ACTIONS = [
+        'count', 'count-after-response', 'login', 'sign-in', 'logout', 'hang', 'quit', 'fail', 'save-early', 'add', 'cart',
+    ];
+
     public static function register(Router $router): void
     {
         $router->middleware('web')->group(static function (Router $router): void {
-            foreach (['count', 'login', 'sign-in', 'logout', 'hang', 'quit', 'fail', 'save-early', 'add', 'cart'] as $name) {
+            foreach (self::ACTIONS as $name) {
                 $router->get("/$name", self::class . '@' . lcfirst(str_replace('-', '', ucwords($name, '-'))));
             }
-            $router->get('/count-after-response', self::class . '@countAfterResponse');
             $router->get('/peek', self::class . '@peek')->readOnlySession();
         });
         $router->get('/limited', static fn () => 'served')->middleware('Illuminate\Routing\Middleware\ThrottleRequests:3,1');
@@ -44,9 +47,7 @@ final class ShopController
     public function countAfterResponse(Request $request): string
     {
         app()->terminating(static function () use ($request): void {
-            while ($request->query->has('until') && !file_exists($request->query->get('until'))) {
-                usleep(1000);
-            }
+            self::waitForSignal($request);
             $request->session()->start();
             $request->session()->increment('n');
             $request->session()->save();
@@ -78,9 +79,7 @@ final class ShopController
     public function login(Request $request): string
     {
         $before = $request->session()->getId();
-        while ($request->query->has('until') && !file_exists($request->query->get('until'))) {
-            usleep(1000);
-        }
+        self::waitForSignal($request);
         $request->session()->regenerate(!$request->query->has('keep'));
         return $before === $request->session()->getId() ? 'unchanged' : 'regenerated';
     }
@@ -155,5 +154,13 @@ final class ShopController
     {
         $cache->store()->tags(['articles'])->flush();
         return 'published';
+    }
+
+    /** Waits until the file ?until exists, if the request names one. */
+    private static function waitForSignal(Request $request): void
+    {
+        while ($request->query->has('until') && !file_exists($request->query->get('until'))) {
+            usleep(1000);
+        }
     }
 }

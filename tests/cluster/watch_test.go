@@ -50,7 +50,7 @@ func TestRedisWatch(t *testing.T) {
 	t.Run("keys of several groups", func(t *testing.T) {
 		c := harness.DialRedis(t, cl.nodes[0].Path("resp"))
 		wantReply(t, c.DoString("WATCH", "a", "b", "c", "d"), "+OK")
-		wantReply(t, c.Transact("SET", "a", "1"), "*[-CROSSSLOT")
+		wantReply(t, c.Transact("SET", "a", "1"), "-CROSSSLOT")
 		wantReply(t, c.DoString("EXISTS", "a"), ":0")
 	})
 
@@ -69,6 +69,24 @@ func TestRedisWatch(t *testing.T) {
 		output, err := exec.Command("php", "-r", script, cl.nodes[0].Path("resp")).CombinedOutput()
 		if err != nil || string(output) != "CROSSSLOT kept" {
 			t.Errorf("got %q, %v; want the error, and then the value in database 2", output, err)
+		}
+	})
+
+	t.Run("Predis does not take a failed check-and-set for a success", func(t *testing.T) {
+		harness.RequirePHP(t)
+		const script = `require 'Predis/autoload.php';
+			$redis = new Predis\Client("unix:$argv[1]");
+			$redis->watch(['a', 'b', 'c', 'd']);
+			$redis->multi();
+			$redis->decr('a');
+			try {
+				echo $redis->exec() ? 'sold' : 'conflict';
+			} catch (Predis\Response\ServerException $e) {
+				echo $e->getErrorType();
+			}`
+		output, err := exec.Command("php", "-d", "display_errors=stderr", "-r", script, cl.nodes[0].Path("resp")).Output()
+		if err != nil || string(output) != "CROSSSLOT" {
+			t.Errorf("got %q, %v; want CROSSSLOT", output, err)
 		}
 	})
 

@@ -60,7 +60,7 @@ func TestAbortedCommand_RepliesWithError(t *testing.T) {
 		"HMGET":   {[]string{fillHash}, encodeWithPairs(500, "HMGET", "h"), aborted},
 		"EXEC": {
 			[]string{fillHash, encode("MULTI"), encode("SET", "k", "v"), encode("HVALS", "h")},
-			encode("EXEC"), abortedWrite,
+			encode("EXEC"), "*2\r\n" + abortedWrite + abortedWrite,
 		},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -50,6 +50,8 @@ type conn struct {
 	quit     bool
 	closeErr error // the reason that was sent before closing, if any
 
+	errorArrayLen int // the shape of the current reply if the command fails; see writeError
+
 	call   call // the current command, outside of MULTI
 	plan   []command.Command
 	reused reusedCommands
@@ -264,15 +266,39 @@ func (c *conn) serveCommand(args [][]byte) {
 	c.endReply(c.execute(args))
 }
 
-func (c *conn) beginReply() { c.start, c.w.class = len(c.Out), "" }
+func (c *conn) beginReply() {
+	c.start = len(c.Out)
+	c.w.class = ""
+	c.errorArrayLen = 0
+}
+
+// replaceReply replaces the current reply with an error.
+func (c *conn) replaceReply(errReply errorReply) {
+	c.Out = c.Out[:c.start]
+	c.writeError(errReply, c.errorArrayLen)
+}
+
+// writeError writes an array that repeats the error. It writes a single error instead if arrayLen is
+// zero, or if the array would exceed the reply limit.
+func (c *conn) writeError(errReply errorReply, arrayLen int) {
+	arrayBytes := (arrayLen + 1) * (len(errReply) + len("-\r\n")) // the header is shorter than an element
+	if arrayLen == 0 || arrayBytes > c.s.cfg.MaxReply {
+		c.w.fail(errReply)
+		return
+	}
+	c.w.array(arrayLen)
+	for range arrayLen {
+		c.w.fail(errReply)
+	}
+}
 
 // endReply validates and counts the reply to cmd, which is nil for an unknown command.
 func (c *conn) endReply(cmd *commandSpec) {
 	if errReply := c.checkReply(cmd); errReply != "" {
-		c.Out = c.Out[:c.start]
-		c.w.fail(errReply)
+		c.replaceReply(errReply)
 	}
-	if !c.group.Hold(servedCommand{spec: cmd, errorClass: c.w.class}, c.start, len(c.Out)) {
+	served := servedCommand{spec: cmd, errorClass: c.w.class, errorArrayLen: c.errorArrayLen}
+	if !c.group.Hold(served, c.start, len(c.Out)) {
 		c.s.cfg.Metrics.count(cmd, c.w.class)
 	}
 	if cap(c.plan) > maxRetainedPlan {
@@ -282,15 +308,16 @@ func (c *conn) endReply(cmd *commandSpec) {
 
 // servedCommand is a command whose reply waits for a commit.
 type servedCommand struct {
-	spec       *commandSpec
-	errorClass string // empty unless the reply is an error
+	spec          *commandSpec
+	errorClass    string // empty unless the reply is an error
+	errorArrayLen int
 }
 
 // Commit implements server.Protocol.
 func (c *conn) Commit() {
 	c.group.Commit(c.Conn, func(cmd servedCommand, err error) {
 		if err != nil {
-			c.w.fail(executorError(err))
+			c.writeError(executorError(err), cmd.errorArrayLen)
 			cmd.errorClass = c.w.class
 		}
 		c.s.cfg.Metrics.count(cmd.spec, cmd.errorClass)
@@ -364,8 +391,7 @@ func (c *conn) execute(args [][]byte) *commandSpec {
 		c.writeReply(req)
 	}
 	if errReply != "" {
-		c.Out = c.Out[:c.start]
-		c.w.fail(errReply)
+		c.replaceReply(errReply)
 	}
 	return cmd
 }

@@ -60,7 +60,7 @@ func TestGuarantee6_PipelineCommitsOnceBeforeItsReplies(t *testing.T) {
 		want      []string
 	}{
 		{nil, []string{"+PONG", "+OK", ":1", "$-1", "-UNSUPPORTED", "+OK", "+OK", "+QUEUED", "*1", ":2", ":1", "+OK"}},
-		{errors.New("the disk is full"), []string{"+PONG", lost, lost, "$-1", "-UNSUPPORTED", lost, "+OK", "+QUEUED", lost, lost, "+OK"}},
+		{errors.New("the disk is full"), []string{"+PONG", lost, lost, "$-1", "-UNSUPPORTED", lost, "+OK", "+QUEUED", "*1", lost, lost, "+OK"}},
 	} {
 		c, disk := dialSteppedDisk(t)
 		_, err := io.WriteString(c, pipeline)

@@ -113,6 +113,11 @@ func runExec(c *conn, _ [][]byte) errorReply {
 	if errReply := c.resetPlan(planSize); errReply != "" {
 		return errReply
 	}
+	// phpredis 5 takes every reply to EXEC for an array, and waits for its elements until it times out.
+	// After WATCH, however, an array would tell the client that its check-and-set has succeeded.
+	if len(watches.tokens) == 0 {
+		c.errorArrayLen = len(t.calls)
+	}
 	db := c.db
 	endOffsets := c.planAll(t.calls)
 	c.planWatchChecks(watches)
@@ -122,7 +127,7 @@ func runExec(c *conn, _ [][]byte) errorReply {
 		results, errReply = c.executeBatch(&command.Batch{Commands: c.plan, Atomic: true})
 		if errReply != "" {
 			c.selectDB(db) // planning has applied any queued SELECT
-			return c.failTransaction(t, errReply)
+			return errReply
 		}
 		if len(results) == 0 { // a watched key was modified
 			c.selectDB(db)
@@ -138,22 +143,6 @@ func runExec(c *conn, _ [][]byte) errorReply {
 		req.results = results[from:endOffsets[i]]
 		from = endOffsets[i]
 		c.writeReply(req)
-		if c.shouldAbortReply() {
-			break
-		}
-	}
-	return ""
-}
-
-// failTransaction reports an error once for each command, or returns it if there is none. phpredis
-// takes every reply to EXEC for an array, and would wait for its elements until it times out.
-func (c *conn) failTransaction(t *transaction, errReply errorReply) errorReply {
-	if len(t.calls) == 0 {
-		return errReply
-	}
-	c.w.array(len(t.calls))
-	for range t.calls {
-		c.w.fail(errReply)
 		if c.shouldAbortReply() {
 			break
 		}

@@ -24,8 +24,12 @@ func (s *Store) batch(c *command.Batch) command.Result {
 	if properties.Atomic && !s.fitsClass(owner, unevictable) {
 		return s.outOfMemory(owner, unevictable)
 	}
+	mustEvict := total.bytes > 0 && (!s.total.fits(total) || !owner.usage.fits(total))
+	if mustEvict && properties.Atomic && !s.meetsPreconditions(c) {
+		return command.Result{}
+	}
 	// A batch that has begun cannot be retried, so it evicts in advance.
-	hasRoom := total.bytes == 0 || s.newEvictor(&c.Header).makeRoom(total)
+	hasRoom := !mustEvict || s.newEvictor(&c.Header).makeRoom(total)
 	if properties.Atomic && !hasRoom {
 		return s.outOfMemory(owner, total)
 	}
@@ -68,33 +72,62 @@ func (s *Store) estimateBatch(c *command.Batch, owner *tenant) (total, unevictab
 	unevictable.class = command.UnevictableValues
 	var refusedBytes int64
 	for _, member := range c.Commands {
-		_, memory := estimateWrite(member)
-		total.bytes += memory
-		if !s.mayBeUnevictable(member) {
+		need := s.estimateGrowth(member)
+		total.bytes += need.bytes
+		if !need.class.IsUnevictable() {
 			continue
 		}
-		unevictable.bytes += memory
+		unevictable.bytes += need.bytes
 		if !s.fitsClass(owner, demand{class: unevictable.class, bytes: unevictable.bytes - refusedBytes}) {
-			refusedBytes += memory
+			refusedBytes += need.bytes
 		}
 	}
 	total.bytes -= refusedBytes
 	return total, unevictable
 }
 
-// mayBeUnevictable reports whether a write can leave a value that is not evictable.
-func (s *Store) mayBeUnevictable(c command.Command) bool {
-	if set, ok := c.(*command.Set); ok && !set.KeepTTL {
-		return s.valueClass(set.Evictable, max(0, set.TTLMillis, set.At)).IsUnevictable()
+// estimateGrowth returns by how much a command may raise the memory usage, and in which class.
+func (s *Store) estimateGrowth(c command.Command) demand {
+	if _, memory := estimateWrite(c); memory == 0 {
+		return noDemand
 	}
-	return s.valueClass(false, 0).IsUnevictable()
+	sh := s.shard(c.Head())
+	sh.mu.Lock()
+	defer sh.mu.Unlock()
+	old := sh.peekValue(c.Head())
+	need := demand{class: s.valueClass(false, old.deadlineOr(0)), bytes: s.estimateAllocation(c)}
+	switch c := c.(type) {
+	case *command.Set:
+		if !c.KeepTTL {
+			need.class = s.valueClass(c.Evictable, max(0, c.TTLMillis, c.At))
+		}
+		return need.replacing(old)
+	case *command.Incr, *command.IncrFloat:
+		return need.replacing(old)
+	}
+	return need
 }
 
-// estimateWrite returns how many bytes of data a command stores, and how much memory it may need.
+// estimateAllocation returns how much memory a command may allocate. Its shard must be locked.
+func (s *Store) estimateAllocation(c command.Command) int64 {
+	data, memory := estimateWrite(c)
+	if c.Op() == command.OpAppend {
+		if old := s.shard(c.Head()).peekValue(c.Head()); old != nil {
+			return max(memory, int64(old.growth(data)))
+		}
+	}
+	return memory
+}
+
+// estimateWrite returns how many bytes of data a command stores, and how much memory it may need if its
+// key is new.
 func estimateWrite(c command.Command) (data int, memory int64) {
 	switch c := c.(type) {
 	case *command.Set:
 		data = len(c.Value)
+		if c.Compressed != nil {
+			return data, valueCost(len(c.Key)) + int64(cap(c.Compressed))
+		}
 	case *command.Append:
 		data = len(c.Value)
 	case *command.IncrFloat:
@@ -145,10 +178,7 @@ func (s *Store) runBatchChunk(
 	locked, unlock := lockShards(command.ShardsOf(batch...), s.tenantsOf(batch)...)
 	defer unlock()
 	setBatchTimes(c, batch)
-	if c.IfAllAbsent && !s.allAbsent(batch) {
-		return command.Result{}
-	}
-	if c.Atomic && !s.checkWatches(batch) {
+	if !s.meetsPreconditionsLocked(c) {
 		return command.Result{}
 	}
 	// Concurrent commands may have filled the class while the batch evicted or waited for its shards.
@@ -159,12 +189,27 @@ func (s *Store) runBatchChunk(
 		for i := range batch {
 			granted := memoryGrant{coversClass: c.IsAtomic()}
 			if hasRoom {
-				_, granted.bytes = estimateWrite(batch[i])
+				granted.bytes = s.estimateAllocation(batch[i])
 			}
 			results[i] = s.runLocked(batch[i], granted)
 		}
 	})
 	return command.Result{Applied: true, Changed: changed}
+}
+
+// meetsPreconditions reports whether an atomic batch would run now.
+func (s *Store) meetsPreconditions(c *command.Batch) bool {
+	_, unlock := lockShards(command.ShardsOf(c.Commands...), s.tenantsOf(c.Commands)...)
+	defer unlock()
+	setBatchTimes(c, c.Commands)
+	return s.meetsPreconditionsLocked(c)
+}
+
+func (s *Store) meetsPreconditionsLocked(c *command.Batch) bool {
+	if c.IfAllAbsent && !s.allAbsent(c.Commands) {
+		return false
+	}
+	return !c.Atomic || s.checkWatches(c.Commands)
 }
 
 // lockShards locks the given shards of each tenant. To prevent deadlocks, shards are always locked

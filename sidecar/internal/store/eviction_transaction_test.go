@@ -7,6 +7,14 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 )
 
+// applyBatch executes a batch and its commands in the fixture's keyspace.
+func (fx *fixture) applyBatch(batch *command.Batch) command.Result {
+	for _, member := range batch.Commands {
+		member.Head().Keyspace = fx.keyspace
+	}
+	return fx.apply(batch)
+}
+
 // replaceAtomically deletes a key and writes it again in one transaction.
 func (fx *fixture) replaceAtomically(key string, size int) command.Result {
 	header := command.ForKey(fx.keyspace, []byte(key))
@@ -52,4 +60,87 @@ func TestEviction_RejectedWriteOfABatchEvictsNothing(t *testing.T) {
 		t.Errorf("%d bytes were evicted", lost)
 	}
 	assertRejected(t, "write", batch.Response.Results[0], command.Full)
+}
+
+func TestEviction_BatchThatAddsLittleEvictsLittle(t *testing.T) {
+	const size = floodLimit / 8
+	set := func(key string, value []byte) command.Command { return &command.Set{Header: forKey(key), Value: value} }
+	for name, test := range map[string]struct {
+		batch       *command.Batch
+		wantApplied bool
+	}{
+		"modified watched key": {batch: &command.Batch{Atomic: true, Commands: []command.Command{
+			set("new", randomBytes(size)), &command.CheckWatch{Header: forKey("old")},
+		}}},
+		"key that must be absent": {batch: &command.Batch{IfAllAbsent: true, Commands: []command.Command{
+			set("new", randomBytes(size)), set("old", nil),
+		}}},
+		"compressible value": {
+			batch:       &command.Batch{Commands: []command.Command{set("new", make([]byte, size))}},
+			wantApplied: true,
+		},
+		"replaced value": {
+			batch:       &command.Batch{Atomic: true, Commands: []command.Command{set("old", randomBytes(size))}},
+			wantApplied: true,
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			fx := newFloodFixture(t, Limits{Total: floodLimit, Compression: command.S2})
+			fx.apply(set("old", randomBytes(size)))
+			fx.flood("visitor", strings.Repeat("x", 1000))
+			sessions := &fx.store.total.classBytes[command.ProbationarySessions]
+			before := sessions.Load()
+			if r := fx.applyBatch(test.batch); r.Status != command.OK || r.Applied != test.wantApplied {
+				t.Errorf("result = %+v, want Applied = %v", r, test.wantApplied)
+			}
+			if lost := before - sessions.Load(); lost > size/8 {
+				t.Errorf("%d bytes of sessions were evicted", lost)
+			}
+		})
+	}
+}
+
+func TestEviction_TransactionNeedsNoRoomForWhatItReplaces(t *testing.T) {
+	fx := newFloodFixture(t, Limits{Total: floodLimit})
+	for range 2 {
+		if r := fx.replaceAtomically("cart", floodLimit/3); !r.Applied {
+			t.Fatalf("result = %+v", r)
+		}
+	}
+}
+
+func TestEviction_TransactionWritesExpiringHashBesideFullClass(t *testing.T) {
+	fx := newFloodFixture(t, Limits{Total: floodLimit, Eviction: VolatileLRU})
+	write := &command.HashSet{Header: forKey("session"), Pairs: [][]byte{[]byte("data"), randomBytes(4000)}}
+	fx.apply(write)
+	fx.apply(&command.Expire{Header: write.Header, Expiry: command.Expiry{TTLMillis: 60_000}})
+	fx.fillUnevictable()
+	batch := &command.Batch{Atomic: true, Commands: []command.Command{write}}
+	if r := fx.applyBatch(batch); !r.Applied || batch.Response.Results[0].Status != command.OK {
+		t.Errorf("result = %+v, %+v", r, batch.Response.Results)
+	}
+}
+
+// An append reserves spare capacity in proportion to the string.
+func TestEviction_TransactionMakesRoomForAnAppend(t *testing.T) {
+	const size = floodLimit / 8
+	fx := newFloodFixture(t, Limits{Total: floodLimit})
+	fx.set("log", string(randomBytes(size)), 0)
+	fx.flood("visitor", strings.Repeat("x", 1000))
+	fx.applyBatch(&command.Batch{Atomic: true, Commands: []command.Command{
+		&command.Append{Header: forKey("log"), Value: []byte("x"), MaxLength: floodLimit},
+	}})
+	if got := len(fx.get("log")); got != size+1 || !fx.store.total.fits(noDemand) {
+		t.Errorf("length = %d, want %d; %d bytes are in use", got, size+1, fx.store.total.bytes.Load())
+	}
+}
+
+func TestEviction_BatchMakesRoomForAValueThatFitsOnlyCompressed(t *testing.T) {
+	fx := newFloodFixture(t, Limits{Total: floodLimit, Compression: command.S2})
+	fx.flood("visitor", strings.Repeat("x", 1000))
+	page := append(randomBytes(floodLimit/4), make([]byte, floodLimit/2)...)
+	fx.applyBatch(&command.Batch{Commands: []command.Command{&command.Set{Header: forKey("page"), Value: page}}})
+	if got := len(fx.get("page")); got != len(page) || !fx.store.total.fits(noDemand) {
+		t.Errorf("length = %d, want %d; %d bytes are in use", got, len(page), fx.store.total.bytes.Load())
+	}
 }

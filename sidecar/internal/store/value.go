@@ -196,15 +196,20 @@ type stringWrite struct {
 	isCacheEntry    bool
 }
 
+// replacing deducts the memory of the value that a write replaces, which may be nil.
+func (d demand) replacing(old *value) demand {
+	// A value that ceases to be evictable counts in full toward the limit of its new class.
+	if old != nil && (old.class() == d.class || !d.class.IsUnevictable()) {
+		d.bytes = max(0, d.bytes-old.cost)
+	}
+	return d
+}
+
 // putString stores a string and returns r. If a memory limit would be exceeded, it changes nothing
 // and returns a rejection instead.
 func (sh *shard) putString(v *value, c *command.Header, w stringWrite, r command.Result) command.Result {
 	cost := valueCost(len(c.Key)) + int64(cap(w.data))
-	need := demand{class: sh.store.valueClass(w.isCacheEntry, w.expiresAt), bytes: cost}
-	// A value that ceases to be evictable counts in full toward the limit of its new class.
-	if v != nil && (v.class() == need.class || !need.class.IsUnevictable()) {
-		need.bytes -= v.cost
-	}
+	need := demand{class: sh.store.valueClass(w.isCacheEntry, w.expiresAt), bytes: cost}.replacing(v)
 	if !sh.fits(need) {
 		return sh.outOfMemory(need)
 	}

@@ -200,6 +200,22 @@ final class ConcurrentWriteTest extends DifferentialTestCase
         self::assertSame(['cart' => 1], $this->show('cart', 'user'));
     }
 
+    public function testStartingARegeneratedSessionAfterAWorkersRequestDoesNotUndoLogout(): void
+    {
+        $worker = $this->createNextHost();
+        self::serveUnblocked($worker, $this->id, static function (Store $session): void {
+            $session->put('user', 1);
+            $session->regenerate();
+        });
+        $session = $worker->make('session')->driver();
+        $this->id = $session->getId();
+        $this->request(static fn (Store $session) => $session->invalidate());
+        $this->show();
+        $session->start();
+        $session->save();
+        self::assertSame([], $this->show('user'));
+    }
+
     public function testRegeneratedSessionCanBeStartedAgain(): void
     {
         $this->assertOnBothDrivers(['last_seen' => 1, 'order' => 7], function (): array {

@@ -130,15 +130,23 @@ final class OutsideRequestTest extends LaravelTestCase
         self::assertSame(2, $this->startSession($this->createConsoleApplication())->get('n'));
     }
 
-    public function testSessionStaysReadOnlyAfterItsRequest(): void
+    public function testSessionStaysReadOnlyAfterItsRequestUntilATaskBegins(): void
     {
         $site = new Site($this->createApplication(['coatcheck.session' => ['prefix' => $this->prefix, 'read_only' => ['/']]]));
         $site->handle($this->id, static fn () => null);
+        $site->app->make('request')->setRouteResolver(static fn () => new Route('GET', '/', []));
         $site->app->terminate();
         $session = $this->startSession($site->app);
         $session->put('n', 2);
         $session->save();
         self::assertSame(1, $this->startSession($this->createConsoleApplication())->get('n'));
+
+        (new SetRequestForConsole())->bootstrap($site->app);
+        Container::setInstance($site->app);
+        $session = $this->startSession($site->app);
+        $session->put('n', 3);
+        $session->save();
+        self::assertSame(3, $this->startSession($this->createConsoleApplication())->get('n'));
     }
 
     public function testSaveAfterFailedRereadOnAReadOnlyRouteDoesNothing(): void

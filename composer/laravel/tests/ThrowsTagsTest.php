@@ -29,7 +29,7 @@ final class ThrowsTagsTest extends TestCase
         'CoatcheckTaggedCache' => ['flushStale', 'getStore'],
         'Contention' => ['register'],
         'CreatesLimiters' => ['funnel', 'throttle'],
-        'CurrentRequest' => ['__construct', 'isAbsent', 'identity', 'isReadOnly', 'usesMergeMode', 'isOtherVisitor', 'session'],
+        'CurrentRequest' => ['__construct', 'isAbsent', 'identity', 'isRouted', 'isReadOnly', 'usesMergeMode', 'isOtherVisitor', 'session'],
         'DefaultPrefix' => ['derive'],
         'FlushesLocks' => ['hasSeparateLockStore'],
         'HandlerRegistry' => ['__construct', 'selectHandler', 'endRequest'],

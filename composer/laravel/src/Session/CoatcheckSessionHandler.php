@@ -134,12 +134,12 @@ final class CoatcheckSessionHandler implements \SessionHandlerInterface, Existen
         $isReadOnly = $this->request->isReadOnly();
         if ($this->request->isAbsent()) {
             // A read-only route's session stays read-only when a streamed response starts it again.
-            return $this->readOutsideRequest($id, $isReadOnly);
+            return $this->readOutsideRequest($id, $isReadOnly && $this->request->isRouted());
         }
         if (!isset($this->sessions[$id]) && $this->request->isOtherVisitor($id, $this)) {
             return $this->readOutsideRequest($id, false);
         }
-        $session = $this->sessions[$id] ?? ($this->created?->id === $id ? $this->created : null);
+        $session = $this->sessions[$id] ?? $this->findCreated($id);
         if ($session === null || !$session->isOwnedByProcess()) {
             $session = $this->createSession($id);
         }
@@ -294,12 +294,16 @@ final class CoatcheckSessionHandler implements \SessionHandlerInterface, Existen
         return $this->endedRequest === null || $this->endedRequest !== $this->request->identity();
     }
 
+    private function findCreated(string $id): ?ManagedSession
+    {
+        return $this->created?->id === $id ? $this->created : null;
+    }
+
     private function readOutsideRequest(string $id, bool $isReadOnly): string
     {
-        $session = $this->sessions[$id] ?? $this->history->find($id);
+        $session = $this->sessions[$id] ?? $this->history->find($id) ?? $this->findCreated($id);
         unset($this->sessions[$id]);
         $session = $session?->isOwnedByProcess() ? $session : $this->createSession($id);
-        // A command has a request too, whose path is that of the home page.
         $staysReadOnly = $isReadOnly && $session->isReadonly();
         $opened = $this->history->read($session);
         if ($staysReadOnly) {

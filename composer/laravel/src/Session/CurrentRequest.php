@@ -45,6 +45,12 @@ final class CurrentRequest
         return $request === null ? null : \WeakReference::create($request);
     }
 
+    /** False for the request of a command or a task, whose path is that of the home page. */
+    public function isRouted(): bool
+    {
+        return $this->request()?->route() !== null;
+    }
+
     public function isReadOnly(): bool
     {
         return $this->matches(self::READ_ONLY, $this->readOnlyPaths);

@@ -89,7 +89,7 @@ else # tools/dev/install.sh requires it wherever the distribution has a package,
     echo 'phpcs is not installed' >>"${COATCHECK_TEST_SKIPS:-/dev/null}"
 fi
 if command -v psalm >/dev/null; then
-    run_check psalm psalm --no-progress --no-suggestions --output-format=text
+    run_check psalm psalm --no-cache --no-progress --no-suggestions --output-format=text
 else # tools/dev/install.sh does not install it, so only test-all.sh requires it
     printf '  %-18s skipped: not installed\n' psalm
 fi

@@ -158,7 +158,8 @@ run_packages() {
 run_agents() {
     export COATCHECK_TEST_AGENT=1
     short=false run_node
-    go_test -count=1 ./tests/compat/{apps,differential}
+    # Each package runs several clusters at once. Together, they starve a large write past its deadline.
+    go_test -count=1 -p 1 ./tests/compat/{apps,differential}
     tests/compat/packages/run.sh laravel symfony wordpress
 }
 run_apps() { CI=1 go_test -tags realapps -count=1 -v ./tests/compat/realapps; }

@@ -14,9 +14,9 @@ import (
 const maxOutageDelay = 100 * time.Millisecond
 
 // Each framework runs on its own agent of one cluster, and is measured before and during an outage.
+// The test is not parallel, because both measurements need the same load.
 func TestAgent_FrameworksFailFastWithoutQuorum(t *testing.T) {
 	check.Slow(t)
-	t.Parallel()
 	harness.RequirePHP(t)
 	cluster := harness.StartCluster(t, "")
 	type probe struct {

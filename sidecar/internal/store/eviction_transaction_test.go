@@ -17,8 +17,8 @@ func (fx *fixture) applyBatch(batch *command.Batch) command.Result {
 
 // replaceAtomically deletes a key and writes it again in one transaction.
 func (fx *fixture) replaceAtomically(key string, size int) command.Result {
-	header := command.ForKey(fx.keyspace, []byte(key))
-	return fx.apply(&command.Batch{Atomic: true, Commands: []command.Command{
+	header := forKey(key)
+	return fx.applyBatch(&command.Batch{Atomic: true, Commands: []command.Command{
 		&command.Delete{Header: header},
 		&command.Set{Header: header, Value: randomBytes(size)},
 	}})
@@ -53,9 +53,9 @@ func TestEviction_RejectedWriteOfABatchEvictsNothing(t *testing.T) {
 	fx.flood("visitor", strings.Repeat("x", 1000))
 	before := fx.store.total.bytes.Load()
 	batch := &command.Batch{Commands: []command.Command{
-		&command.Set{Header: command.ForKey(fx.keyspace, []byte("cart")), Value: randomBytes(floodLimit / 8)},
+		&command.Set{Header: forKey("cart"), Value: randomBytes(floodLimit / 8)},
 	}}
-	fx.apply(batch)
+	fx.applyBatch(batch)
 	if lost := before - fx.store.total.bytes.Load(); lost != 0 {
 		t.Errorf("%d bytes were evicted", lost)
 	}

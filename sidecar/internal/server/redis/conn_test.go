@@ -97,27 +97,6 @@ func TestServe_ReportsExecutorErrors(t *testing.T) {
 	}
 }
 
-// failingJournal is an executor whose deferred commits fail.
-type failingJournal struct{ command.Executor }
-
-func (j failingJournal) Do(ctx context.Context, c command.Command) (command.Result, error) {
-	c.Head().Commits.Defer(j)
-	return j.Executor.Do(ctx, c)
-}
-
-func (failingJournal) Commit() error { return command.ErrNotDurable }
-
-func TestExec_ReportsFailedCommitForEachCommand(t *testing.T) {
-	c := newTestConnWithExecutor(t, failingJournal{newMemoryExecutor()})
-	c.feed("MULTI\r\nSET a 1\r\nSET b 2\r\n")
-	c.feed("EXEC\r\nSET c 3\r\n")
-	c.Commit()
-	failure := "-" + string(executorError(command.ErrNotDurable)) + "\r\n"
-	if got, want := string(c.Out), "*2\r\n"+strings.Repeat(failure, 3); got != want {
-		t.Errorf("replies = %q, want %q", got, want)
-	}
-}
-
 func TestExec_ReportsOversizedReplyForEachCommandIfThatFits(t *testing.T) {
 	c := newTestConn(t)
 	c.s.cfg.MaxReply = 1000

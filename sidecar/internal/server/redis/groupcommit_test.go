@@ -72,6 +72,18 @@ func TestGuarantee6_PipelineCommitsOnceBeforeItsReplies(t *testing.T) {
 	}
 }
 
+func TestExec_ReportsFailedCommitForEachCommand(t *testing.T) {
+	c, disk := dialSteppedDisk(t)
+	_, err := io.WriteString(c, "MULTI\r\nSET a 1\r\nSET b 2\r\nEXEC\r\nSET c 3\r\nQUIT\r\n")
+	check.Must(t, err)
+	disk.finishCommit(c, errors.New("the disk is full"))
+	got := c.readUntilClosed()
+	const failure = "-CLUSTERDOWN the change was applied but may not survive a restart: the outcome is unknown: the disk is full\r\n"
+	if want := "+OK\r\n+QUEUED\r\n+QUEUED\r\n*2\r\n" + strings.Repeat(failure, 3) + "+OK\r\n"; got != want {
+		t.Errorf("replies = %q, want %q", got, want)
+	}
+}
+
 func TestGuarantee6_FullOutputBufferCommitsBeforeItIsSent(t *testing.T) {
 	c, disk := dialSteppedDisk(t)
 	c.send("SET", "large", strings.Repeat("v", server.FlushSize))

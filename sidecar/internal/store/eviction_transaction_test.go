@@ -121,6 +121,27 @@ func TestEviction_TransactionWritesExpiringHashBesideFullClass(t *testing.T) {
 	}
 }
 
+// Redis accepts both. Rejecting them would leave a TTL on a value that the application wants to keep.
+func TestEviction_ValueLosesItsTTLBesideFullClass(t *testing.T) {
+	header := forKey("settings")
+	write := &command.HashSet{Header: header, Pairs: [][]byte{[]byte("data"), randomBytes(4000)}}
+	for name, commands := range map[string][]command.Command{
+		"persisted": {&command.Expire{Header: header}},
+		"recreated": {&command.Delete{Header: header}, write},
+	} {
+		t.Run(name, func(t *testing.T) {
+			fx := newFloodFixture(t, Limits{Total: floodLimit, Eviction: VolatileLRU})
+			fx.apply(write)
+			fx.apply(&command.Expire{Header: header, Expiry: command.Expiry{TTLMillis: 60_000}})
+			fx.fillUnevictable()
+			fx.applyBatch(&command.Batch{Atomic: true, Commands: commands})
+			if b := fx.store.total.budget(noDemand); b.evictable != 0 || b.unevictable <= b.maxUnevictable() {
+				t.Errorf("budget = %+v, want only unevictable values, in more than half of the capacity", b)
+			}
+		})
+	}
+}
+
 // An append reserves spare capacity in proportion to the string.
 func TestEviction_TransactionMakesRoomForAnAppend(t *testing.T) {
 	const size = floodLimit / 8

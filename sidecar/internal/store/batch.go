@@ -50,6 +50,10 @@ func (s *Store) batch(c *command.Batch) command.Result {
 		}
 		r.Changed = r.Changed || chunk.Changed
 	}
+	if mustEvict && hasRoom {
+		// The estimate was too low if the victims included values that the batch replaces.
+		s.newEvictor(&c.Header).makeRoom(noDemand)
+	}
 	c.Response.Results = results
 	if n := command.ResponseSize(c, r); !properties.Mutates && c.ExceedsResponseLimit(n) {
 		c.Response.Results = nil
@@ -71,8 +75,9 @@ func (s *Store) estimateBatch(c *command.Batch, owner *tenant) (total, unevictab
 	total.class = command.EvictableValues
 	unevictable.class = command.UnevictableValues
 	var refusedBytes int64
+	added := make(addedBytes)
 	for _, member := range c.Commands {
-		need := s.estimateGrowth(member)
+		need := s.estimateGrowth(member, added)
 		total.bytes += need.bytes
 		if !need.class.IsUnevictable() {
 			continue
@@ -86,16 +91,35 @@ func (s *Store) estimateBatch(c *command.Batch, owner *tenant) (total, unevictab
 	return total, unevictable
 }
 
-// estimateGrowth returns by how much a command may raise the memory usage, and in which class.
-func (s *Store) estimateGrowth(c command.Command) demand {
-	if _, memory := estimateWrite(c); memory == 0 {
+// addedBytes holds the bytes of data that the commands of a batch add to each string or hash.
+type addedBytes map[writeTarget]int
+
+type writeTarget struct {
+	op       command.Op
+	keyspace command.Keyspace
+	key      string
+}
+
+// add counts the data of a command, and returns that of earlier ones with the same operation and key.
+func (added addedBytes) add(c command.Command, data int) (earlier int, isRepeated bool) {
+	target := writeTarget{op: c.Op(), keyspace: c.Head().Keyspace, key: string(c.Head().Key)}
+	earlier, isRepeated = added[target]
+	added[target] = earlier + data
+	return earlier, isRepeated
+}
+
+// estimateGrowth returns by how much the next command of a batch may raise the memory usage, and in
+// which class. The overhead of a hash and the spare capacity of a string are counted only once.
+func (s *Store) estimateGrowth(c command.Command, added addedBytes) demand {
+	data, memory := estimateWrite(c)
+	if memory == 0 {
 		return noDemand
 	}
 	sh := s.shard(c.Head())
 	sh.mu.Lock()
 	defer sh.mu.Unlock()
 	old := sh.peekValue(c.Head())
-	need := demand{class: s.valueClass(false, old.deadlineOr(0)), bytes: s.estimateAllocation(c)}
+	need := demand{class: s.valueClass(false, old.deadlineOr(0)), bytes: memory}
 	switch c := c.(type) {
 	case *command.Set:
 		if !c.KeepTTL {
@@ -104,6 +128,15 @@ func (s *Store) estimateGrowth(c command.Command) demand {
 		return need.replacing(old)
 	case *command.Incr, *command.IncrFloat:
 		return need.replacing(old)
+	case *command.Append:
+		if earlier, _ := added.add(c, data); old != nil {
+			need.bytes = int64(old.growth(earlier+data) - old.growth(earlier))
+		}
+	case *command.HashSet, *command.HashIncr:
+		_, isRepeated := added.add(c, data)
+		if hashExists := isRepeated || old != nil && old.hash != nil; hashExists {
+			need.bytes -= valueCost(len(c.Head().Key)) + hashCost(0)
+		}
 	}
 	return need
 }

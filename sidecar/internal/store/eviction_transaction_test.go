@@ -1,6 +1,7 @@
 package store
 
 import (
+	"fmt"
 	"strings"
 	"testing"
 
@@ -163,5 +164,77 @@ func TestEviction_BatchMakesRoomForAValueThatFitsOnlyCompressed(t *testing.T) {
 	fx.applyBatch(&command.Batch{Commands: []command.Command{&command.Set{Header: forKey("page"), Value: page}}})
 	if got := len(fx.get("page")); got != len(page) || !fx.store.total.fits(noDemand) {
 		t.Errorf("length = %d, want %d; %d bytes are in use", got, len(page), fx.store.total.bytes.Load())
+	}
+}
+
+func TestEviction_TransactionCountsTheOverheadOfAKeyOnce(t *testing.T) {
+	const writes = 200
+	const maxBytesPerWrite = 256
+	increment := func(key string) command.Command {
+		return &command.HashIncr{Header: forKey(key), Field: []byte("hits"), Delta: 1}
+	}
+	for name, newWrite := range map[string]func(i int) command.Command{
+		"long string": func(int) command.Command {
+			return &command.Append{Header: forKey("log"), Value: []byte("line\n"), MaxLength: floodLimit}
+		},
+		"new hash":        func(int) command.Command { return increment("totals") },
+		"existing hashes": func(i int) command.Command { return increment(fmt.Sprint("page", i)) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			fx := newFloodFixture(t, Limits{Total: floodLimit})
+			fx.set("log", string(randomBytes(100_000)), 0)
+			batch := &command.Batch{Atomic: true}
+			for i := range writes {
+				fx.apply(increment(fmt.Sprint("page", i)))
+				batch.Commands = append(batch.Commands, newWrite(i))
+			}
+			fx.flood("visitor", strings.Repeat("x", 1000))
+			sessions := &fx.store.total.classBytes[command.ProbationarySessions]
+			before := sessions.Load()
+			if r := fx.applyBatch(batch); !r.Applied {
+				t.Fatalf("result = %+v", r)
+			}
+			if lost := before - sessions.Load(); lost > writes*maxBytesPerWrite {
+				t.Errorf("%d bytes of sessions were evicted", lost)
+			}
+		})
+	}
+}
+
+// Only the second append to each string allocates.
+func TestEviction_TransactionCountsTheSpareCapacityOfALaterAppend(t *testing.T) {
+	fx := newFloodFixture(t, Limits{Total: floodLimit, Compression: command.S2})
+	batch := &command.Batch{Atomic: true}
+	for i := range 64 {
+		header := forKey(fmt.Sprint("log", i))
+		fx.apply(&command.Set{Header: header, Value: make([]byte, floodLimit/4)})
+		batch.Commands = append(batch.Commands,
+			&command.Append{Header: header, MaxLength: floodLimit},
+			&command.Append{Header: header, Value: []byte("x"), MaxLength: floodLimit})
+	}
+	assertRejected(t, "transaction", fx.applyBatch(batch), command.Full)
+}
+
+func TestEviction_BatchThatReplacesItsVictimsEndsWithinTheLimit(t *testing.T) {
+	const valuesPerPrefix = 40
+	newWrites := func(prefixes ...string) (writes []command.Command) {
+		for _, prefix := range prefixes {
+			for i := range valuesPerPrefix {
+				header := forKey(fmt.Sprint(prefix, i))
+				writes = append(writes, &command.Set{Header: header, Value: randomBytes(floodLimit / 110)})
+			}
+		}
+		return writes
+	}
+	for _, isAtomic := range []bool{false, true} {
+		fx := newFloodFixture(t, Limits{Total: floodLimit, Eviction: AllKeysLRU})
+		for _, write := range newWrites("cold", "warm") {
+			fx.apply(write)
+			fx.now += 1000
+		}
+		r := fx.applyBatch(&command.Batch{Atomic: isAtomic, Commands: newWrites("cold", "new")})
+		if !r.Applied || !fx.store.total.fits(noDemand) {
+			t.Errorf("atomic = %v: result = %+v; %d bytes are in use", isAtomic, r, fx.store.total.bytes.Load())
+		}
 	}
 }

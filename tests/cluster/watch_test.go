@@ -50,11 +50,13 @@ func TestRedisWatch(t *testing.T) {
 	t.Run("keys of several groups", func(t *testing.T) {
 		c := harness.DialRedis(t, cl.nodes[0].Path("resp"))
 		wantReply(t, c.DoString("WATCH", "a", "b", "c", "d"), "+OK")
-		wantReply(t, c.Transact("SET", "a", "1"), "-CROSSSLOT")
+		wantReply(t, c.DoString("MULTI"), "+OK")
+		wantReply(t, c.DoString("SET", "a", "1"), "-CROSSSLOT")
+		wantReply(t, c.DoString("EXEC"), "-EXECABORT")
 		wantReply(t, c.DoString("EXISTS", "a"), ":0")
 	})
 
-	// After a read timeout, phpredis would reconnect to database 0.
+	// After a read timeout, phpredis would reconnect to database 0. FLUSHDB has no keys, so it fails only at EXEC.
 	t.Run("phpredis receives the error of a transaction", func(t *testing.T) {
 		harness.RequirePHP(t)
 		const script = `$redis = new Redis();
@@ -62,7 +64,7 @@ func TestRedisWatch(t *testing.T) {
 			$redis->select(2);
 			$redis->set('k', 'kept');
 			try {
-				$redis->multi()->set('a', 1)->get('b')->incr('c')->hGetAll('d')->exec();
+				$redis->multi()->set('a', 1)->get('a')->flushDB()->hGetAll('a')->exec();
 			} catch (RedisException $e) {
 				echo strtok($e->getMessage(), ' '), ' ', $redis->get('k');
 			}`
@@ -76,9 +78,10 @@ func TestRedisWatch(t *testing.T) {
 		harness.RequirePHP(t)
 		const script = `require 'Predis/autoload.php';
 			$redis = new Predis\Client("unix:$argv[1]");
-			$redis->watch(['a', 'b', 'c', 'd']);
+			$redis->watch('a');
 			$redis->multi();
 			$redis->decr('a');
+			$redis->flushdb();
 			try {
 				echo $redis->exec() ? 'sold' : 'conflict';
 			} catch (Predis\Response\ServerException $e) {
@@ -89,6 +92,32 @@ func TestRedisWatch(t *testing.T) {
 			t.Errorf("got %q, %v; want CROSSSLOT", output, err)
 		}
 	})
+
+	// Laravel ignores the reply to EXEC, and does not discard a transaction after an exception.
+	for _, client := range []string{"phpredis", "predis"} {
+		t.Run("Laravel does not report a rejected write as stored with "+client, func(t *testing.T) {
+			harness.RequirePHP(t)
+			const script = `require 'Predis/autoload.php';
+				require 'Illuminate/autoload.php';
+				$server = $argv[2] === 'predis' ? ['scheme' => 'unix', 'path' => $argv[1]] : ['host' => $argv[1], 'port' => 0];
+				$manager = new Illuminate\Redis\RedisManager(null, $argv[2], ['default' => $server]);
+				$cache = new Illuminate\Cache\RedisStore($manager);
+				$prices = ['a' => 1, 'b' => 2, 'c' => 3, 'd' => 4];
+				foreach ([fn () => $cache->putMany($prices, 60), fn () => $cache->put('a', 1, 60)] as $write) {
+					try {
+						var_dump($write());
+					} catch (Exception $e) {
+						echo strtok($e->getMessage(), ' '), ' ';
+					}
+				}
+				$cache->connection()->discard();
+				var_export($cache->get('a'));`
+			output, err := exec.Command("php", "-d", "display_errors=stderr", "-r", script, cl.nodes[0].Path("resp"), client).Output()
+			if err != nil || string(output) != "CROSSSLOT CROSSSLOT NULL" {
+				t.Errorf("got %q, %v; want two errors and no value", output, err)
+			}
+		})
+	}
 
 	t.Run("Drupal lock", func(t *testing.T) {
 		var sockets []string

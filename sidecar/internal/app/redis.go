@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"sync"
 
+	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/membership"
 	"github.com/coatcheck/coatcheck/sidecar/internal/config"
 	"github.com/coatcheck/coatcheck/sidecar/internal/server/redis"
 )
@@ -25,6 +26,10 @@ func (f *frontend) startRedis() error {
 		return nil
 	})
 	connections := redis.NewConnectionLimit(f.cfg.Limits.Connections)
+	var groupOfKey func(key []byte) int
+	if f.cfg.Cluster.Enabled() {
+		groupOfKey = membership.GroupOfKey
+	}
 	for _, e := range endpoints {
 		password, err := readRedisPassword(e)
 		if err != nil {
@@ -45,6 +50,7 @@ func (f *frontend) startRedis() error {
 			IdleTimeout:  f.cfg.Redis.IdleTimeout,
 			Timeout:      f.cfg.Limits.MessageTimeout,
 			Batching:     f.cfg.Cluster.Enabled(),
+			GroupOfKey:   groupOfKey,
 			Version:      f.version,
 			Eviction:     f.cfg.Memory.Eviction,
 			Log:          f.log,

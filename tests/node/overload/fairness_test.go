@@ -189,7 +189,10 @@ func findKeyInGroupOf(t *testing.T, d *harness.Daemon, c *harness.Redis, key str
 	}
 	for i := range 1_000 {
 		other := fmt.Sprint("other", i)
-		if !strings.HasPrefix(c.Transact("EXISTS", key, other), "*[-CROSSSLOT") {
+		c.Do("MULTI")
+		reply := c.DoString("EXISTS", key, other)
+		c.Do("DISCARD")
+		if reply == "+QUEUED" {
 			return other
 		}
 	}

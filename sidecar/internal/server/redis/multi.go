@@ -2,6 +2,7 @@ package redis
 
 import (
 	"bytes"
+	"math/bits"
 	"unsafe"
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
@@ -14,6 +15,8 @@ type transaction struct {
 	calls   []call
 	bytes   int  // size of the arguments
 	aborted bool // a command could not be queued
+
+	groups uint64 // bitmap of the replication groups of the watched and queued keys
 }
 
 // markAborted makes EXEC fail with EXECABORT.
@@ -48,6 +51,9 @@ func (c *conn) queue(cmd *commandSpec, args [][]byte) errorReply {
 	for _, arg := range args {
 		size += len(arg) + argumentOverhead
 	}
+	for key := range cmd.keys.all(args) {
+		c.addTransactionKey(key)
+	}
 	switch {
 	case cmd.has(flagNoMulti):
 		t.markAborted()
@@ -56,6 +62,10 @@ func (c *conn) queue(cmd *commandSpec, args [][]byte) errorReply {
 	case t.bytes+size > c.in.limits.size || len(t.calls) >= c.in.limits.args:
 		t.markAborted()
 		return "LIMIT the transaction is too large (limits.max_frame, redis.max_arguments)"
+	case bits.OnesCount64(t.groups) > 1:
+		// Failing at EXEC is too late: Laravel ignores its reply, and would report the writes as stored.
+		t.markAborted()
+		return executorError(command.ErrCrossGroup) + "; end the transaction with DISCARD"
 	}
 	cloned := make([][]byte, len(args))
 	for i, arg := range args {
@@ -67,11 +77,21 @@ func (c *conn) queue(cmd *commandSpec, args [][]byte) errorReply {
 	return ""
 }
 
+// addTransactionKey records the replication group of a key that the open transaction uses.
+func (c *conn) addTransactionKey(key []byte) {
+	if groupOfKey := c.s.cfg.GroupOfKey; groupOfKey != nil {
+		c.multi.groups |= 1 << groupOfKey(key)
+	}
+}
+
 func runMulti(c *conn, _ [][]byte) errorReply {
 	if c.multi != nil {
 		return "ERR MULTI calls can not be nested"
 	}
 	c.multi = &transaction{}
+	for watched := range c.watches.tokens {
+		c.addTransactionKey([]byte(watched.key))
+	}
 	c.w.ok()
 	return ""
 }

@@ -27,6 +27,9 @@ type Config struct {
 	Batching     bool          // execute pipelines in batches, to save round trips between nodes
 	Log          *slog.Logger
 	Metrics      *Metrics
+
+	// GroupOfKey returns a key's replication group, from 0 to 63. It is nil on a standalone daemon.
+	GroupOfKey func(key []byte) int
 }
 
 // memoryTimeout bounds the wait for reply memory. It exceeds the write timeout, so stalled clients

@@ -130,7 +130,8 @@ func (s *Store) estimateGrowth(c command.Command, added addedBytes) demand {
 		return need.replacing(old)
 	case *command.Append:
 		if earlier, _ := added.add(c, data); old != nil {
-			need.bytes = int64(old.growth(earlier+data) - old.growth(earlier))
+			// The batch may discard the spare capacity, and an estimate of zero would bypass the limits.
+			need.bytes = int64(max(data, old.growth(earlier+data)-old.growth(earlier)))
 		}
 	case *command.HashSet, *command.HashIncr:
 		_, isRepeated := added.add(c, data)

@@ -238,3 +238,65 @@ func TestEviction_BatchThatReplacesItsVictimsEndsWithinTheLimit(t *testing.T) {
 		}
 	}
 }
+
+// The append would fit in the spare capacity of the stored string, but the transaction discards that.
+func TestEviction_UnderestimatedTransactionsDoNotAddUp(t *testing.T) {
+	fx := newFloodFixture(t, Limits{Total: floodLimit, Compression: command.S2})
+	var r command.Result
+	for _, size := range []int{5000, floodLimit / 2} {
+		for i := range 64 {
+			header := forKey(fmt.Sprint("log", i))
+			r = fx.applyBatch(&command.Batch{Atomic: true, Commands: []command.Command{
+				&command.Set{Header: header, Value: make([]byte, size)},
+				&command.Append{Header: header, Value: []byte("x"), MaxLength: floodLimit},
+			}})
+		}
+	}
+	if !fx.store.total.fits(noDemand) {
+		t.Errorf("%d bytes are in use", fx.store.total.bytes.Load())
+	}
+	assertRejected(t, "last transaction", r, command.Full)
+}
+
+// Whatever the estimate gets wrong, no transaction may add to a class that exceeds its limit.
+func TestEviction_NoTransactionGrowsAnOverfullClass(t *testing.T) {
+	const size = 40_000
+	header := forKey("target")
+	newAppend := func(n int) command.Command {
+		return &command.Append{Header: header, Value: make([]byte, n), MaxLength: floodLimit}
+	}
+	writes := []command.Command{
+		&command.Delete{Header: header},
+		&command.Set{Header: header, Value: make([]byte, size)},
+		&command.Set{Header: header, Value: make([]byte, 4*size)},
+		&command.Set{Header: header, Value: randomBytes(size / 10)},
+		&command.Incr{Header: header, Delta: 1},
+		&command.HashSet{Header: header, Pairs: [][]byte{[]byte("data"), nil}},
+		&command.HashIncr{Header: header, Field: []byte("hits"), Delta: 1},
+		newAppend(0), newAppend(1), newAppend(size / 8),
+	}
+	var pairs [][2]int
+	for first := range writes {
+		for second := range writes {
+			pairs = append(pairs, [2]int{first, second})
+		}
+	}
+	fx := newFloodFixture(t, Limits{Total: floodLimit, Compression: command.S2})
+	transact := func(pair [2]int) {
+		commands := []command.Command{command.Clone(writes[pair[0]]), command.Clone(writes[pair[1]])}
+		fx.applyBatch(&command.Batch{Atomic: true, Commands: commands})
+	}
+	used := &fx.store.total.classBytes[command.UnevictableValues]
+	for _, setup := range pairs {
+		for _, attempt := range pairs {
+			fx.apply(&command.Delete{Header: header})
+			transact(setup)
+			before := used.Add(floodLimit / 2)
+			transact(attempt)
+			if growth := used.Load() - before; growth > 0 {
+				t.Fatalf("after writes %v, writes %v added %d bytes", setup, attempt, growth)
+			}
+			used.Add(-floodLimit / 2)
+		}
+	}
+}

@@ -91,7 +91,7 @@ func (s *Store) estimateBatch(c *command.Batch, owner *tenant) (total, unevictab
 	return total, unevictable
 }
 
-// addedBytes holds the bytes of data that the commands of a batch add to each string or hash.
+// addedBytes holds the bytes of data that the commands of a batch write to each key.
 type addedBytes map[writeTarget]int
 
 type writeTarget struct {
@@ -109,7 +109,7 @@ func (added addedBytes) add(c command.Command, data int) (earlier int, isRepeate
 }
 
 // estimateGrowth returns by how much the next command of a batch may raise the memory usage, and in
-// which class. The overhead of a hash and the spare capacity of a string are counted only once.
+// which class. The overhead of a key and the spare capacity of a string are counted only once.
 func (s *Store) estimateGrowth(c command.Command, added addedBytes) demand {
 	data, memory := estimateWrite(c)
 	if memory == 0 {
@@ -120,19 +120,27 @@ func (s *Store) estimateGrowth(c command.Command, added addedBytes) demand {
 	defer sh.mu.Unlock()
 	old := sh.peekValue(c.Head())
 	need := demand{class: s.valueClass(false, old.deadlineOr(0)), bytes: memory}
-	switch c := c.(type) {
-	case *command.Set:
-		if !c.KeepTTL {
-			need.class = s.valueClass(c.Evictable, max(0, c.TTLMillis, c.At))
+	if set, ok := c.(*command.Set); ok && !set.KeepTTL {
+		need.class = s.valueClass(set.Evictable, max(0, set.TTLMillis, set.At))
+	}
+	switch c.(type) {
+	case *command.Set, *command.Incr, *command.IncrFloat:
+		if old != nil {
+			return need.replacing(old)
 		}
-		return need.replacing(old)
-	case *command.Incr, *command.IncrFloat:
-		return need.replacing(old)
+		if _, isRepeated := added.add(c, data); isRepeated {
+			need.bytes -= valueCost(len(c.Head().Key))
+		}
 	case *command.Append:
-		if earlier, _ := added.add(c, data); old != nil {
-			// The batch may discard the spare capacity, and an estimate of zero would bypass the limits.
+		earlier, isRepeated := added.add(c, data)
+		switch {
+		case old != nil:
+			// The data counts even if it fits in the spare capacity, which the batch may discard.
 			need.bytes = int64(max(data, old.growth(earlier+data)-old.growth(earlier)))
+		case isRepeated:
+			need.bytes = int64(data)
 		}
+		need.bytes += int64(tailHeadroom(data)) // which a later append may allocate
 	case *command.HashSet, *command.HashIncr:
 		_, isRepeated := added.add(c, data)
 		if hashExists := isRepeated || old != nil && old.hash != nil; hashExists {

@@ -2,6 +2,7 @@ package store
 
 import (
 	"fmt"
+	"math/rand/v2"
 	"strings"
 	"testing"
 
@@ -143,11 +144,12 @@ func TestEviction_ValueLosesItsTTLBesideFullClass(t *testing.T) {
 	}
 }
 
-// An append reserves spare capacity in proportion to the string.
+// An append reserves spare capacity in proportion to earlier appends.
 func TestEviction_TransactionMakesRoomForAnAppend(t *testing.T) {
 	const size = floodLimit / 8
 	fx := newFloodFixture(t, Limits{Total: floodLimit})
-	fx.set("log", string(randomBytes(size)), 0)
+	fx.set("log", "", 0)
+	fx.apply(&command.Append{Header: forKey("log"), Value: randomBytes(size), MaxLength: floodLimit})
 	fx.flood("visitor", strings.Repeat("x", 1000))
 	fx.applyBatch(&command.Batch{Atomic: true, Commands: []command.Command{
 		&command.Append{Header: forKey("log"), Value: []byte("x"), MaxLength: floodLimit},
@@ -169,7 +171,7 @@ func TestEviction_BatchMakesRoomForAValueThatFitsOnlyCompressed(t *testing.T) {
 
 func TestEviction_TransactionCountsTheOverheadOfAKeyOnce(t *testing.T) {
 	const writes = 200
-	const maxBytesPerWrite = 256
+	const maxBytesPerWrite = 160 // enough for a field of a hash, but not for a key
 	increment := func(key string) command.Command {
 		return &command.HashIncr{Header: forKey(key), Field: []byte("hits"), Delta: 1}
 	}
@@ -177,6 +179,11 @@ func TestEviction_TransactionCountsTheOverheadOfAKeyOnce(t *testing.T) {
 		"long string": func(int) command.Command {
 			return &command.Append{Header: forKey("log"), Value: []byte("line\n"), MaxLength: floodLimit}
 		},
+		"new string": func(int) command.Command {
+			return &command.Append{Header: forKey("audit"), Value: []byte("line\n"), MaxLength: floodLimit}
+		},
+		"new value":       func(int) command.Command { return &command.Set{Header: forKey("last"), Value: []byte("x")} },
+		"new counter":     func(int) command.Command { return &command.Incr{Header: forKey("hits"), Delta: 1} },
 		"new hash":        func(int) command.Command { return increment("totals") },
 		"existing hashes": func(i int) command.Command { return increment(fmt.Sprint("page", i)) },
 	} {
@@ -207,7 +214,8 @@ func TestEviction_TransactionCountsTheSpareCapacityOfALaterAppend(t *testing.T) 
 	batch := &command.Batch{Atomic: true}
 	for i := range 64 {
 		header := forKey(fmt.Sprint("log", i))
-		fx.apply(&command.Set{Header: header, Value: make([]byte, floodLimit/4)})
+		fx.apply(&command.Set{Header: header})
+		fx.apply(&command.Append{Header: header, Value: make([]byte, floodLimit/150), MaxLength: floodLimit})
 		batch.Commands = append(batch.Commands,
 			&command.Append{Header: header, MaxLength: floodLimit},
 			&command.Append{Header: header, Value: []byte("x"), MaxLength: floodLimit})
@@ -239,23 +247,62 @@ func TestEviction_BatchThatReplacesItsVictimsEndsWithinTheLimit(t *testing.T) {
 	}
 }
 
-// The append would fit in the spare capacity of the stored string, but the transaction discards that.
-func TestEviction_UnderestimatedTransactionsDoNotAddUp(t *testing.T) {
-	fx := newFloodFixture(t, Limits{Total: floodLimit, Compression: command.S2})
-	var r command.Result
+// The strings are long, but take little memory. A tenant that exceeds its quota makes the others evict.
+func TestEviction_AppendsToCompressedStringsStayWithinTheQuota(t *testing.T) {
+	fx := newFloodFixture(t, Limits{Tenants: map[string]int64{"default": floodLimit}, Compression: command.S2})
 	for _, size := range []int{5000, floodLimit / 2} {
+		batch := &command.Batch{Atomic: true}
 		for i := range 64 {
 			header := forKey(fmt.Sprint("log", i))
-			r = fx.applyBatch(&command.Batch{Atomic: true, Commands: []command.Command{
+			batch.Commands = append(batch.Commands,
 				&command.Set{Header: header, Value: make([]byte, size)},
-				&command.Append{Header: header, Value: []byte("x"), MaxLength: floodLimit},
-			}})
+				&command.Append{Header: header, Value: []byte("x"), MaxLength: floodLimit})
+		}
+		r := fx.applyBatch(batch)
+		if used := &fx.store.tenant("default").usage; !r.Applied || !used.fits(noDemand) {
+			t.Errorf("strings of %d bytes: result = %+v; %d bytes are in use", size, r, used.bytes.Load())
 		}
 	}
-	if !fx.store.total.fits(noDemand) {
-		t.Errorf("%d bytes are in use", fx.store.total.bytes.Load())
+}
+
+func TestEviction_TransactionGrowsNoMoreThanEstimated(t *testing.T) {
+	const size = 40_000
+	// A short string is copied, and the allocator rounds the copy up.
+	const maxRounding = maxContiguousLen / 8
+	header := forKey("target")
+	newAppend := func(n int) command.Command {
+		return &command.Append{Header: header, Value: make([]byte, n), MaxLength: 1 << 30}
 	}
-	assertRejected(t, "last transaction", r, command.Full)
+	writes := []command.Command{
+		&command.Delete{Header: header},
+		&command.Set{Header: header, Value: make([]byte, size)},
+		&command.Set{Header: header, Value: randomBytes(size)},
+		&command.Set{Header: header, Value: []byte("1")},
+		&command.Incr{Header: header, Delta: 1},
+		&command.HashSet{Header: header, Pairs: [][]byte{[]byte("data"), nil}},
+		&command.HashIncr{Header: header, Field: []byte("hits"), Delta: 1},
+		newAppend(0), newAppend(1), newAppend(size / 64), newAppend(size / 8), newAppend(size),
+	}
+	fx := newFloodFixture(t, Limits{Compression: command.S2})
+	rnd := rand.New(rand.NewPCG(5, 6))
+	for range 10_000 {
+		batch := &command.Batch{Atomic: true}
+		var chosen []int
+		for range 1 + rnd.IntN(5) {
+			i := rnd.IntN(len(writes))
+			chosen = append(chosen, i)
+			write := command.Clone(writes[i])
+			write.Head().Keyspace = fx.keyspace
+			batch.Commands = append(batch.Commands, write)
+		}
+		fx.store.prepareBatch(batch)
+		estimate, _ := fx.store.estimateBatch(batch, fx.store.tenant(fx.keyspace.Tenant))
+		before := fx.store.total.entryBytes()
+		fx.applyBatch(batch)
+		if growth := fx.store.total.entryBytes() - before; growth > estimate.bytes+maxRounding {
+			t.Fatalf("writes %v added %d bytes to %d, but the estimate was %d", chosen, growth, before, estimate.bytes)
+		}
+	}
 }
 
 // Whatever the estimate gets wrong, no transaction may add to a class that exceeds its limit.

@@ -579,13 +579,13 @@ func (sh *shard) append(v *value, c *command.Append) command.Result {
 	return command.Result{}
 }
 
-const (
-	// maxContiguousLen is the length up to which an append copies the string instead of adding a
-	// tail, which keeps short strings fast to read.
-	maxContiguousLen = 1 << 10
-	// maxTailHeadroom caps the spare capacity that a short tail gets on a long string.
-	maxTailHeadroom = 256 << 10
-)
+// maxContiguousLen is the length up to which an append copies the string instead of adding a tail,
+// which keeps short strings fast to read.
+const maxContiguousLen = 1 << 10
+
+// tailHeadroom returns the spare capacity that a tail of n bytes gets when it grows: a quarter, rounded
+// up. It depends only on what was appended, so a batch can bound it without knowing the string.
+func tailHeadroom(n int) int { return (n + 3) / 4 }
 
 // staysContiguous reports whether an append of n bytes copies the string.
 func (v *value) staysContiguous(n int) bool {
@@ -602,7 +602,7 @@ func (v *value) growth(n int) int {
 	case len(t)+n <= cap(t):
 		return 0
 	}
-	return len(t) + n + max(len(t)/4, min(v.length()/8, maxTailHeadroom)) - cap(t)
+	return len(t) + n + tailHeadroom(len(t)) - cap(t)
 }
 
 // extend appends b to a string without modifying bytes that readers may still reference.

@@ -1,10 +1,12 @@
 package php
 
 import (
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"os"
 	"strconv"
+	"strings"
 	"syscall"
 	"testing"
 	"time"
@@ -124,6 +126,7 @@ func (c *chaos) injectFault(stage string, pause time.Duration) {
 		}
 	}
 	if pause == 0 {
+		c.stopAtSystemCall(pid)
 		if syscall.Kill(pid, syscall.SIGKILL) == nil {
 			c.kills++
 			c.injected["kill "+workerStage]++
@@ -135,5 +138,25 @@ func (c *chaos) injectFault(stage string, pause time.Duration) {
 	time.AfterFunc(pause, func() {
 		syscall.Kill(pid, syscall.SIGCONT) // it may have been killed
 		<-c.paused
+	})
+}
+
+// stopAtSystemCall stops a worker in a system call, unless it has exited. Between two calls, it may
+// hold the spinlock of php-fpm's scoreboard. Killing it then hangs the pool with any session handler,
+// including files: https://github.com/php/php-src/issues/16432.
+func (c *chaos) stopAtSystemCall(pid int) {
+	harness.Eventually(c.s.t, harness.Timeout, "the worker has stopped in a system call", func() (bool, string) {
+		syscall.Kill(pid, syscall.SIGSTOP) // it may have exited
+		content, err := os.ReadFile(fmt.Sprintf("/proc/%d/syscall", pid))
+		if errors.Is(err, os.ErrNotExist) || errors.Is(err, syscall.ESRCH) {
+			return true, ""
+		}
+		harness.Must(c.s.t, err)
+		state := string(content)
+		if isInUserSpace := strings.HasPrefix(state, "-1 "); isInUserSpace {
+			syscall.Kill(pid, syscall.SIGCONT)
+			return false, state
+		}
+		return !strings.HasPrefix(state, "running"), state
 	})
 }

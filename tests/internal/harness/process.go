@@ -114,12 +114,15 @@ func (p *Process) Signal(s syscall.Signal) {
 	}
 }
 
-// Wait waits for the process to exit. On timeout it kills the process and returns -1, false.
+// Wait waits for the process to exit. On timeout it kills the process, along with the process group that
+// it leads, and returns -1, false.
 func (p *Process) Wait() (code int, exited bool) {
 	select {
 	case <-p.exited:
 		return p.cmd.ProcessState.ExitCode(), true
 	case <-time.After(Timeout):
+		// The workers of a hung php-fpm would outlive it, and starve later tests. Other programs lead no group.
+		_ = syscall.Kill(-p.PID(), syscall.SIGKILL)
 		p.Kill()
 		return -1, false
 	}

@@ -11,9 +11,11 @@ import (
 )
 
 // Peer traffic is delayed by 20 ms in each direction. Gossip is not delayed.
+//
+// The test runs alone because the proxies are part of its process. If other tests starved them, every
+// server would be on probation, and leadership would stay uneven.
 func TestNetwork_HighLatency(t *testing.T) {
 	check.Slow(t)
-	t.Parallel()
 	proxyAddress := func(n *node) string { return n.address + ":7948" }
 	cl := startCluster(t, config{netns: true, php: true, peerAdvertise: proxyAddress, beforeStart: func(n *node) {
 		n.startDelayProxy(proxyAddress(n), 20*time.Millisecond)

@@ -336,6 +336,12 @@ func moveValue(c *command.Rename, from, to *shard) command.Result {
 	if limit := from.store.maxWriteBytes; limit > 0 && v.recordSize(limit) > limit {
 		return command.Refuse(command.WriteTooLarge)
 	}
+	// A longer key needs room. As in Redis, a full class of unevictable values does not prevent a rename.
+	keyGrowth := valueCost(len(c.NewKey)) - valueCost(len(v.key))
+	need := demand{class: command.EvictableValues, bytes: keyGrowth}.replacing(old)
+	if !to.fits(need) {
+		return to.outOfMemory(need)
+	}
 	if old != nil {
 		to.deleteValue(old, c.Now)
 	}

@@ -676,3 +676,36 @@ func TestEvict_RepeatedRequestsDoNotAddUp(t *testing.T) {
 	fx.assertPercent("values", 11, 12, command.EvictableValues)
 	fx.assertPercent("sessions", 81, 82, command.ProbationarySessions)
 }
+
+func TestEviction_RenameStaysWithinTheQuota(t *testing.T) {
+	const keys = 64
+	for _, policy := range []Eviction{NoEviction, AllKeysLRU} {
+		fx := newFloodFixture(t, Limits{Tenants: map[string]int64{"default": floodLimit}, Eviction: policy})
+		for i := range keys {
+			fx.set(fmt.Sprint(i), "x", 0)
+		}
+		for i := range keys {
+			key := fmt.Sprint(i)
+			r := fx.apply(&command.Rename{Header: forKey(key), NewKey: []byte(key + strings.Repeat("k", 60_000))})
+			if r.Status == command.Refused && fx.get(key) != "x" {
+				t.Errorf("%v: a rejected rename lost its value", policy)
+			}
+		}
+		if used := fx.store.tenant("default").usage.bytes.Load(); used > floodLimit {
+			t.Errorf("%v: %d bytes are in use", policy, used)
+		}
+	}
+}
+
+// Redis renames even while it rejects writes.
+func TestEviction_RenameSucceedsInAFullStore(t *testing.T) {
+	fx := newFloodFixture(t, Limits{Total: floodLimit})
+	keys := fx.fillUnevictable()
+	fx.flood("visitor", strings.Repeat("x", 1000))
+	for i := range keys {
+		key := fmt.Sprint("state", i)
+		if r := fx.apply(&command.Rename{Header: forKey(key), NewKey: []byte(key + ":processing:worker-1")}); !r.Applied {
+			t.Fatalf("%s: result = %+v", key, r)
+		}
+	}
+}

@@ -95,6 +95,9 @@ func (u *usage) fits(d demand) bool {
 	return b.deficit() <= 0 && !b.borrowsUnevictable(d)
 }
 
+// exceedsLimit reports whether more than the limit is in use, including the lock reserve.
+func (u *usage) exceedsLimit() bool { return u.limit > 0 && u.bytes.Load() > u.limit }
+
 // fitsClass reports whether d is within the limit of its class, which eviction cannot raise.
 func (u *usage) fitsClass(d demand) bool { return u.limit == 0 || !u.budget(d).borrowsUnevictable(d) }
 

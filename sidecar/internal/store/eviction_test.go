@@ -709,3 +709,28 @@ func TestEviction_RenameSucceedsInAFullStore(t *testing.T) {
 		}
 	}
 }
+
+// Locking a stored session needs no room, which must not let a tenant outgrow its quota.
+func TestEviction_SessionLocksStayWithinTheQuota(t *testing.T) {
+	const sessions = 3000
+	const maxLockBytes = 1000
+	fx := newFloodFixture(t, Limits{Tenants: map[string]int64{"default": floodLimit}})
+	for i := range sessions {
+		fx.now++
+		fx.apply(&command.SessionCommit{Header: forKey(fmt.Sprint(i)), Value: []byte("x"), TTLMillis: 3_600_000})
+	}
+	for i := range sessions {
+		fx.now++
+		open := &command.SessionOpen{
+			Header: forKey(fmt.Sprint(sessions - 1 - i)),
+			Claim:  command.Claim{Token: []byte("token"), Lease: time.Minute, Bound: true},
+		}
+		r := fx.apply(open)
+		if mustFit := i < floodLimit/maxLockBytes; mustFit && (!open.Response.Locked || !r.Found) {
+			t.Fatalf("lock %d: result = %+v", i, r)
+		}
+	}
+	if used := fx.store.tenant("default").usage.bytes.Load(); used > floodLimit+maxLockBytes {
+		t.Errorf("%d bytes are in use", used)
+	}
+}

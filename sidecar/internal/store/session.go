@@ -242,6 +242,10 @@ func (sh *shard) lockAndRead(sess *session, c *command.SessionOpen) command.Resu
 		c.Response.FencingToken = sh.nextRevision(c.Now)
 		return sess.read(command.Result{}, c)
 	}
+	// A stored session can be locked in a full store, but not with the memory of other tenants.
+	if sess != nil && !isHolder && sh.tenant.usage.exceedsLimit() {
+		return sh.outOfMemory(demand{class: command.ProbationarySessions, bytes: sessionHolderOverhead})
+	}
 	r := sess.read(command.Result{}, c)
 	if r.Status == command.Refused {
 		return r

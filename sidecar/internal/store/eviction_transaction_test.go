@@ -247,6 +247,25 @@ func TestEviction_BatchThatReplacesItsVictimsEndsWithinTheLimit(t *testing.T) {
 	}
 }
 
+// Each transaction discards the string against which its append is estimated.
+func TestEviction_TransactionsThatReplaceAndAppendStopAtTheLimit(t *testing.T) {
+	fx := newFloodFixture(t, Limits{Total: floodLimit, Compression: command.S2})
+	var r command.Result
+	for _, size := range []int{5000, floodLimit / 2} {
+		for i := range 64 {
+			header := forKey(fmt.Sprint("log", i))
+			r = fx.applyBatch(&command.Batch{Atomic: true, Commands: []command.Command{
+				&command.Set{Header: header, Value: make([]byte, size)},
+				&command.Append{Header: header, Value: make([]byte, size/8), MaxLength: floodLimit},
+			}})
+		}
+	}
+	if !fx.store.total.fits(noDemand) {
+		t.Errorf("%d bytes are in use", fx.store.total.bytes.Load())
+	}
+	assertRejected(t, "last transaction", r, command.Full)
+}
+
 // The strings are long, but take little memory. A tenant that exceeds its quota makes the others evict.
 func TestEviction_AppendsToCompressedStringsStayWithinTheQuota(t *testing.T) {
 	fx := newFloodFixture(t, Limits{Tenants: map[string]int64{"default": floodLimit}, Compression: command.S2})

@@ -96,13 +96,14 @@ type addedBytes map[writeTarget]int
 
 type writeTarget struct {
 	op       command.Op
+	class    command.MemoryClass // a write may be rejected in one class, and succeed in the other
 	keyspace command.Keyspace
 	key      string
 }
 
-// add counts the data of a command, and returns that of earlier ones with the same operation and key.
-func (added addedBytes) add(c command.Command, data int) (earlier int, isRepeated bool) {
-	target := writeTarget{op: c.Op(), keyspace: c.Head().Keyspace, key: string(c.Head().Key)}
+// add counts the data of a command, and returns that of earlier ones with the same target.
+func (added addedBytes) add(c command.Command, class command.MemoryClass, data int) (earlier int, isRepeated bool) {
+	target := writeTarget{op: c.Op(), class: class, keyspace: c.Head().Keyspace, key: string(c.Head().Key)}
 	earlier, isRepeated = added[target]
 	added[target] = earlier + data
 	return earlier, isRepeated
@@ -128,11 +129,11 @@ func (s *Store) estimateGrowth(c command.Command, added addedBytes) demand {
 		if old != nil {
 			return need.replacing(old)
 		}
-		if _, isRepeated := added.add(c, data); isRepeated {
+		if _, isRepeated := added.add(c, need.class, data); isRepeated {
 			need.bytes -= valueCost(len(c.Head().Key))
 		}
 	case *command.Append:
-		earlier, isRepeated := added.add(c, data)
+		earlier, isRepeated := added.add(c, need.class, data)
 		switch {
 		case old != nil:
 			// The data counts even if it fits in the spare capacity, which the batch may discard.
@@ -142,7 +143,7 @@ func (s *Store) estimateGrowth(c command.Command, added addedBytes) demand {
 		}
 		need.bytes += int64(tailHeadroom(data)) // which a later append may allocate
 	case *command.HashSet, *command.HashIncr:
-		_, isRepeated := added.add(c, data)
+		_, isRepeated := added.add(c, need.class, data)
 		if hashExists := isRepeated || old != nil && old.hash != nil; hashExists {
 			need.bytes -= valueCost(len(c.Head().Key)) + hashCost(0)
 		}

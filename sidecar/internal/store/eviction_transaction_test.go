@@ -366,3 +366,18 @@ func TestEviction_NoTransactionGrowsAnOverfullClass(t *testing.T) {
 		}
 	}
 }
+
+// The first write to each key is rejected, so the second one has to pay for the key.
+func TestEviction_BatchCountsAKeyInEachClass(t *testing.T) {
+	fx := newFloodFixture(t, Limits{Total: floodLimit})
+	fx.fillUnevictable()
+	batch := &command.Batch{}
+	for i := range 64 {
+		header := forKey(fmt.Sprint(i, strings.Repeat("k", 60_000)))
+		batch.Commands = append(batch.Commands, &command.Set{Header: header}, &command.Set{Header: header, Evictable: true})
+	}
+	fx.applyBatch(batch)
+	if !fx.store.total.fits(noDemand) {
+		t.Errorf("%d bytes are in use", fx.store.total.bytes.Load())
+	}
+}

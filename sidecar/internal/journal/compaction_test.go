@@ -4,6 +4,8 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"os"
+	"path/filepath"
 	"strings"
 	"sync/atomic"
 	"syscall"
@@ -131,6 +133,66 @@ func TestFullDisk_RecoversAfterExpiry(t *testing.T) {
 		}
 		crash(j)
 		assertRecovered(t, cfg, "k", "1", "after", "1")
+	}
+}
+
+// The daemon is killed at each step of a compaction, and another process takes all free space.
+func TestFullDisk_RecoversAfterInterruptedCompaction(t *testing.T) {
+	for _, free := range []int64{0, 8 << 20} {
+		cfg, disk := newFaultyDisk(t, t.TempDir())
+		s, j := mustOpen(t, cfg)
+		set(t, s, j, "k", "1")
+		for n := range 70 {
+			check.Must(t, writeSession(s, j, n))
+		}
+		tick(j)
+		disk.SetCapacity(disk.Used() + free)
+		interrupted := map[string]string{}
+		disk.SetHook(func(op faultfs.Op) error {
+			step := fmt.Sprintf("%d bytes free, step %d, %s", free, len(interrupted), op)
+			interrupted[step] = copyDir(t, cfg.Dir)
+			return nil
+		})
+		check.Must(t, j.Snapshot())
+		disk.SetHook(nil)
+		crash(j)
+		for step, dir := range interrupted {
+			t.Run(step, func(t *testing.T) { assertRecoversOnFullDisk(t, dir) })
+		}
+	}
+}
+
+func assertRecoversOnFullDisk(t *testing.T, dir string) {
+	t.Helper()
+	cfg, disk := newFaultyDisk(t, dir)
+	disk.SetCapacity(disk.Used())
+	s, j := mustOpen(t, cfg)
+	expireSessions(t, s)
+	tickUntilWritable(t, j)
+	set(t, s, j, "after", "1")
+	crash(j)
+	assertRecovered(t, cfg, "k", "1", "after", "1")
+}
+
+func TestFullDisk_CompactionLeavesHardLinksIntact(t *testing.T) {
+	cfg, disk := newFaultyDisk(t, t.TempDir())
+	s, j := mustOpen(t, cfg)
+	defer crash(j)
+	for n := range 70 {
+		check.Must(t, writeSession(s, j, n))
+	}
+	check.Must(t, j.Snapshot())
+	link := filepath.Join(t.TempDir(), "backup")
+	check.Must(t, os.Link(filepath.Join(cfg.Dir, fileName(snapshotPrefix, j.seg.number)), link))
+	before, err := os.ReadFile(link)
+	check.Must(t, err)
+	set(t, s, j, "k", "1")
+	disk.SetCapacity(disk.Used())
+	check.Must(t, j.Snapshot())
+	after, err := os.ReadFile(link)
+	check.Must(t, err)
+	if !bytes.Equal(before, after) {
+		t.Errorf("the linked snapshot has changed from %d to %d bytes", len(before), len(after))
 	}
 }
 

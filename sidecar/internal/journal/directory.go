@@ -181,6 +181,14 @@ func (d directory) recreate(name string) (fsutil.File, error) {
 	return d.open(name, os.O_WRONLY|os.O_CREATE)
 }
 
+func (d directory) truncate(name string, size int64) error {
+	f, err := d.open(name, os.O_WRONLY)
+	if err != nil {
+		return err
+	}
+	return errors.Join(f.Truncate(size), f.Close())
+}
+
 // createSubdirectory creates and opens a directory that has the same owner as d.
 func (d directory) createSubdirectory(name string) (directory, error) {
 	if err := d.Mkdir(name, 0o700); err != nil {

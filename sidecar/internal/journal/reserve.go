@@ -4,6 +4,7 @@ import (
 	"errors"
 	"io/fs"
 	"os"
+	"syscall"
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/fsutil"
 )
@@ -36,14 +37,45 @@ func (r *reserve) resize(to int64) error {
 	if err != nil || from == to {
 		return err
 	}
+	if to < from {
+		return r.dir.truncate(reserveName, to)
+	}
 	f, err := r.dir.open(reserveName, os.O_WRONLY|os.O_CREATE)
 	if err != nil {
 		return err
 	}
-	if to < from {
-		return errors.Join(f.Truncate(to), f.Close())
-	}
 	return errors.Join(r.dir.Allocate(f, to), f.Close())
+}
+
+// inheritSpace grows the reserve by about half the size of a file that is about to be removed.
+// After a snapshot has used up the reserve, the superseded files hold the only space for the next
+// one. If all of it were free at once, a crash would leave it to other processes.
+func (r *reserve) inheritSpace(name string) error {
+	info, err := r.dir.Lstat(name)
+	if err != nil {
+		return err
+	}
+	half := info.Size() / 2
+	growth := half - rotationBytes // leaves room for metadata
+	// Another link may be someone's backup. It also keeps the space from being freed.
+	hasOtherLinks := info.Sys().(*syscall.Stat_t).Nlink > 1
+	if growth <= 0 || hasOtherLinks {
+		return nil
+	}
+	free, err := r.dir.FreeSpace()
+	if err != nil {
+		return err
+	}
+	if free < info.Size() {
+		if err := r.dir.truncate(name, half); err != nil {
+			return err
+		}
+	}
+	reserved, err := r.size()
+	if err != nil {
+		return err
+	}
+	return r.resize(reserved + growth)
 }
 
 // convert durably turns the reserve into the file name. write fills it, possibly beyond its size,

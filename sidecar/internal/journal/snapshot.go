@@ -165,9 +165,17 @@ func (c *compactor) removeFilesBefore(number uint64) error {
 	for prefix, numbers := range map[string][]uint64{snapshotPrefix: files.snapshots, segmentPrefix: files.segments} {
 		for _, n := range numbers {
 			if n < number {
-				err = errors.Join(err, c.dir.Remove(fileName(prefix, n)))
+				err = errors.Join(err, c.removeSupersededFile(fileName(prefix, n)))
 			}
 		}
 	}
 	return err
+}
+
+func (c *compactor) removeSupersededFile(name string) error {
+	if err := c.reserve.inheritSpace(name); err != nil {
+		// adjustReserve follows, and warns if the space is still missing.
+		c.cfg.Log.Debug("failed to reserve the disk space of a compacted file", "file", c.dir.path(name), "error", err)
+	}
+	return c.dir.Remove(name)
 }

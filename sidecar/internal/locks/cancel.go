@@ -93,6 +93,11 @@ const (
 	maxDetachedName   = 1 << 10 // bytes
 )
 
+// isDetached reports whether cmd acquires a lock that outlives its client.
+func isDetached(cmd command.Acquirer) bool {
+	return cmd.Op() == command.OpLockAcquire && !cmd.LockClaim().Bound
+}
+
 // acquireDetached tries once to acquire a lock that is not bound to the client.
 func (c *Client) acquireDetached(ctx context.Context, cmd command.Acquirer) (command.Result, error) {
 	// Interrupting the command would leave its outcome unknown, and the lock may have no expiry.

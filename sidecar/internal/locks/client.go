@@ -149,10 +149,10 @@ func (c *Client) findGranted(id holdID) *heldLock {
 func (c *Client) tryAcquire(ctx context.Context, cmd command.Acquirer) (command.Result, error) {
 	claim := cmd.LockClaim()
 	mayBeHeld := c.locker.background.supersede(cmd, claim.Token)
-	open, isSession := cmd.(*command.SessionOpen)
-	if !isSession && !claim.Bound {
+	if isDetached(cmd) {
 		return c.acquireDetached(ctx, cmd)
 	}
+	open, isSession := cmd.(*command.SessionOpen)
 	isRead := isSession && open.ReadOnly
 	claim.Bound = !isRead
 	claim.Lease = c.locker.boundLease(cmd, claim.Lease)

@@ -87,6 +87,64 @@ func TestSessionWaiter_SurvivesLeaderFailureDuringPoll(t *testing.T) {
 	})
 }
 
+// stopDuringPoll shuts down as the server does, while the command that wait has sent is in flight.
+// The command then fails with pollErr, or is executed if that is nil. It returns the error of wait.
+func (f *fixture) stopDuringPoll(c *Client, pollErr error, wait func(context.Context) error) error {
+	ctx, cancel := context.WithCancel(f.ctx)
+	f.intercept(func(context.Context, command.Command) (*stubResponse, bool) {
+		<-ctx.Done()
+		return &stubResponse{err: pollErr}, pollErr != nil
+	})
+	done := make(chan error)
+	go func() { done <- wait(ctx) }()
+	synctest.Wait()
+	f.intercept(nil)
+	f.locker.Stop()
+	cancel()
+	c.Close()
+	return <-done
+}
+
+// Only ErrStopping makes a client resume its wait after the restart.
+func TestStop_DuringPollOfLock(t *testing.T) {
+	for name, tc := range map[string]struct {
+		cmd           command.Acquirer
+		pollErr, want error
+	}{
+		"session, granted":      {cmd: session("a"), want: ErrStopping},
+		"session, no response":  {cmd: session("a"), pollErr: command.ErrOutcomeUnknown, want: ErrStopping},
+		"bound, granted":        {cmd: lock("a", true), want: ErrStopping},
+		"bound, no response":    {cmd: lock("a", true), pollErr: command.ErrOutcomeUnknown, want: ErrStopping},
+		"detached, granted":     {cmd: lock("a", false), want: ErrStopping},
+		"detached, no response": {cmd: lock("a", false), pollErr: command.ErrOutcomeUnknown, want: command.ErrOutcomeUnknown},
+	} {
+		runWithFixture(t, nil, func(f *fixture, c *Client) {
+			err := f.stopDuringPoll(c, tc.pollErr, func(ctx context.Context) error {
+				_, err := c.Enqueue(tc.cmd)(ctx, time.Minute)
+				return err
+			})
+			if !errors.Is(err, tc.want) {
+				t.Errorf("%s: error = %v, want %v", name, err, tc.want)
+			}
+			if !f.isFree(session("")) || !f.isFree(lock("", true)) {
+				t.Errorf("%s: the lock is still held", name)
+			}
+		})
+	}
+}
+
+func TestStop_DuringPollOfWatch(t *testing.T) {
+	runWithFixture(t, nil, func(f *fixture, c *Client) {
+		err := f.stopDuringPoll(c, context.Canceled, func(ctx context.Context) error {
+			_, _, err := c.Watch(ctx, &command.GetVersion{Header: command.ForKey(testKeyspace, []byte("k"))}, 1, time.Minute)
+			return err
+		})
+		if !errors.Is(err, ErrStopping) {
+			t.Errorf("error = %v, want ErrStopping", err)
+		}
+	})
+}
+
 func TestUnknownGrant_IsNotRenewedUntilConfirmed(t *testing.T) {
 	runWithFixture(t, nil, func(f *fixture, c *Client) {
 		f.dropResponses(command.OpSessionOpen)

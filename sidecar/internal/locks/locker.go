@@ -101,6 +101,16 @@ func (l *Locker) isStopping() bool {
 	}
 }
 
+// attributeToShutdown replaces the error of a wait with ErrStopping if shutdown has canceled its
+// context. That can interrupt a wait at any point, and the client needs a retryable error.
+func (l *Locker) attributeToShutdown(ctx context.Context, err error) error {
+	wasCanceled := err != nil && ctx.Err() != nil
+	if wasCanceled && l.isStopping() {
+		return ErrStopping
+	}
+	return err
+}
+
 // Waiting returns the number of waiters for all locks.
 func (l *Locker) Waiting() int { return int(l.waiting.Load()) }
 

@@ -157,6 +157,10 @@ func (c *Client) Enqueue(cmd command.Acquirer) WaitFunc {
 			id, w = c.locker.moveToCopy(cmd.(*command.SessionOpen), w)
 			r, err = c.waitInQueue(ctx, cmd, w, deadline)
 		}
+		mayRemainHeld := isDetached(cmd) && errors.Is(err, command.ErrOutcomeUnknown)
+		if !mayRemainHeld {
+			err = c.locker.attributeToShutdown(ctx, err)
+		}
 		c.locker.cfg.Metrics.observeWait(time.Since(w.enqueuedAt), r, err)
 		return r, err
 	}

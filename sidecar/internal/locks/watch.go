@@ -43,7 +43,7 @@ func (c *Client) Watch(ctx context.Context, cmd *command.GetVersion, version uin
 		case errors.Is(err, errWatchTimeout):
 			return command.Result{}, nil, nil
 		case err != nil:
-			return command.Result{}, nil, err
+			return command.Result{}, nil, c.locker.attributeToShutdown(ctx, err)
 		}
 	}
 }
@@ -81,9 +81,6 @@ func (l *Locker) sleep(ctx context.Context, d time.Duration, wake <-chan struct{
 	case <-l.stopping:
 		return ErrStopping
 	case <-ctx.Done():
-		if l.isStopping() { // shutdown also cancels ctx, but the client needs a retryable error
-			return ErrStopping
-		}
 		return context.Cause(ctx)
 	}
 	return nil

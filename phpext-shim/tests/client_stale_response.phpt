@@ -15,6 +15,7 @@ $fake = new FakeDaemon(<<<'PHP'
         return $key === 'fast' ? $withheld . $response : $response;
     }
     PHP);
+coatcheck_call('kv.get', ['key' => 'first']); // keeps the handshake out of the short timeout
 try {
     coatcheck_call('kv.get', ['key' => 'slow'], 100);
 } catch (Coatcheck\TimeoutException $e) {

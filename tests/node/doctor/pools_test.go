@@ -207,6 +207,9 @@ func TestDoctor_SkipsWhatItCannotCheck(t *testing.T) {
 	t.Parallel()
 	check.RequireRoot(t, "run pools as several users")
 	d := harness.StartDaemon(t, "socket_mode = '0666'")
+	if d.Cluster != nil {
+		d.Cluster.AwaitBalance() // a change of leader causes a brief warning
+	}
 	fpm := startPools(t, d)
 
 	r := runCommand(t, runAsNobody(doctorCommand(d, fpm, "--json")))

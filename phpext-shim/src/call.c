@@ -51,6 +51,15 @@ static bool coat_add_call(coat_batch *batch, zend_string *method, HashTable *par
 	return coat_put_array(out, params, arg_num);
 }
 
+/* As in the save handler, such a request may wait up to lock_wait for a daemon that is starting or
+ * completing an import. */
+static bool coat_is_session_request_without_wait(zend_string *method, HashTable *params)
+{
+	bool has_wait = params && zend_hash_str_exists(params, ZEND_STRL("wait_ms"));
+
+	return !has_wait && strncmp(ZSTR_VAL(method), "session.", strlen("session.")) == 0;
+}
+
 PHP_FUNCTION(coatcheck_call)
 {
 	zend_string *method;
@@ -87,6 +96,9 @@ PHP_FUNCTION(coatcheck_call)
 	coat_batch_begin(&batch, conn, &COAT_G(settings), &err);
 	if (!coat_add_call(&batch, method, params, 2)) {
 		RETURN_THROWS();
+	}
+	if (default_timeout && coat_is_session_request_without_wait(method, params)) {
+		batch.wait_ms = COAT_G(settings).lock_wait_ms;
 	}
 	if (!default_timeout) { /* an explicit timeout includes the wait */
 		batch.wait_ms = batch.wait_ms > 0 ? MAX(1, timeout_ms - batch.timeout_ms) : 0;

@@ -220,9 +220,7 @@ func (d *Daemon) Socket() string { return d.Path("s") }
 // AwaitLog waits until the daemon's log contains text.
 func (d *Daemon) AwaitLog(text string) {
 	d.t.Helper()
-	Eventually(d.t, Timeout, fmt.Sprintf("the log contains %q", text), func() (bool, string) {
-		return strings.Contains(d.Log(), text), d.Tail()
-	})
+	d.AwaitOutput(d.t, text)
 }
 
 // TryAdminGet sends a GET request to the admin endpoint. On a transport error, status is 0 and body

@@ -29,8 +29,8 @@ import (
 	"os/exec"
 	"os/user"
 	"path/filepath"
-	"strconv"
 	"strings"
+	"syscall"
 	"testing"
 
 	"github.com/coatcheck/coatcheck/tools/dev/check"
@@ -129,11 +129,28 @@ func NewDir(t testing.TB) string {
 func MkdirForWorkers(t testing.TB, dir string) {
 	t.Helper()
 	Must(t, os.MkdirAll(dir, 0o755))
-	if Worker != nil {
-		uid, uidErr := strconv.Atoi(Worker.Uid)
-		gid, gidErr := strconv.Atoi(Worker.Gid)
-		Must(t, errors.Join(uidErr, gidErr, os.Chown(dir, uid, gid)))
+	if worker := WorkerCredential(t); worker != nil {
+		Must(t, os.Chown(dir, int(worker.Uid), int(worker.Gid)))
 	}
+}
+
+// WorkerCredential returns the user that runs php-fpm's workers, or nil if that is the current one.
+func WorkerCredential(t testing.TB) *syscall.Credential {
+	t.Helper()
+	if Worker == nil {
+		return nil
+	}
+	var worker syscall.Credential
+	_, err := fmt.Sscan(Worker.Uid+" "+Worker.Gid, &worker.Uid, &worker.Gid)
+	Must(t, err)
+	return &worker
+}
+
+// AsWorker makes cmd run as the user of php-fpm's workers, and returns it.
+func AsWorker(t testing.TB, cmd *exec.Cmd) *exec.Cmd {
+	t.Helper()
+	cmd.SysProcAttr = &syscall.SysProcAttr{Credential: WorkerCredential(t)}
+	return cmd
 }
 
 // WorkerName returns the name of the user that runs php-fpm's workers and owns their sessions.

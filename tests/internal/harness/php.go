@@ -11,6 +11,7 @@ import (
 	"path/filepath"
 	"strings"
 	"sync/atomic"
+	"syscall"
 	"testing"
 
 	"github.com/coatcheck/coatcheck/tools/dev/check"
@@ -31,6 +32,8 @@ type Pool struct {
 	*Process
 	Web             *httptest.Server
 	ExpectedCrashes atomic.Int32 // number of crashes that the test causes deliberately
+
+	confPath string
 }
 
 // RequirePHP skips the test if php-fpm or the extension is missing.
@@ -92,7 +95,7 @@ func StartPool(t testing.TB, dir string, p PoolConfig) *Pool {
 	if !p.Extensions {
 		cmd.Env = append(cmd.Env, "PHP_INI_SCAN_DIR=")
 	}
-	pool := new(Pool)
+	pool := &Pool{confPath: conf}
 	t.Cleanup(func() { pool.checkCrashes(t) }) // runs after php-fpm has exited
 	pool.Process = StartProcess(t, logPath, cmd)
 	pool.startHTTPServer(t, &FastCGI{Socket: filepath.Join(dir, "fpm.sock"), Docroot: p.Docroot, Fallback: p.Fallback})
@@ -106,6 +109,23 @@ func StartPool(t testing.TB, dir string, p PoolConfig) *Pool {
 		return response.StatusCode == http.StatusOK, fmt.Sprint("status ", response.StatusCode)
 	})
 	return pool
+}
+
+// GracefulReload is a line for PoolConfig.Conf that lets running requests finish during Reload.
+const GracefulReload = "[global]\nprocess_control_timeout=60\n[test]"
+
+// Reload adds lines to the pool's configuration, and makes php-fpm begin to reload it.
+func (p *Pool) Reload(t testing.TB, lines ...string) {
+	t.Helper()
+	conf, err := os.ReadFile(p.confPath)
+	Must(t, err)
+	Must(t, os.WriteFile(p.confPath, fmt.Appendln(conf, strings.Join(lines, "\n")), 0o644))
+	const message = "Reloading in progress"
+	earlierReloads := strings.Count(p.Log(), message)
+	p.Signal(syscall.SIGUSR2)
+	Eventually(t, Timeout, "php-fpm reloads", func() (bool, string) {
+		return strings.Count(p.Log(), message) > earlierReloads, p.Tail()
+	})
 }
 
 func (p *Pool) checkCrashes(t testing.TB) {

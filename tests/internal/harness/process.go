@@ -201,6 +201,14 @@ func (p *Process) Log() string {
 	return string(content)
 }
 
+// AwaitOutput waits until the log contains text.
+func (p *Process) AwaitOutput(t testing.TB, text string) {
+	t.Helper()
+	Eventually(t, Timeout, fmt.Sprintf("the output contains %q", text), func() (bool, string) {
+		return strings.Contains(p.Log(), text), p.Tail()
+	})
+}
+
 // Tail returns the last lines of the log.
 func (p *Process) Tail() string {
 	const maxLines = 60

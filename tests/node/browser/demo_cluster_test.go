@@ -17,18 +17,6 @@ import (
 	"github.com/coatcheck/coatcheck/tools/dev/check"
 )
 
-// findUnprivilegedUser returns nil if the current user is one.
-func findUnprivilegedUser(t *testing.T) *syscall.Credential {
-	t.Helper()
-	if harness.Worker == nil {
-		return nil
-	}
-	var user syscall.Credential
-	_, err := fmt.Sscan(harness.Worker.Uid+" "+harness.Worker.Gid, &user.Uid, &user.Gid)
-	harness.Must(t, err)
-	return &user
-}
-
 // awaitOutput returns the first match of pattern in what the demo prints.
 func (d *demo) awaitOutput(t *testing.T, pattern string) (match string) {
 	t.Helper()
@@ -126,7 +114,7 @@ func (p *tab) awaitCounting() (c counterCard) {
 
 func TestClusterDemo_CountIsExactAfterKillingEachServer(t *testing.T) {
 	check.Slow(t)
-	d := startDemo(t, findUnprivilegedUser(t), "--cluster")
+	d := startDemo(t, harness.WorkerCredential(t), "--cluster")
 	p := openTab(t, d.url)
 	p.waitForText("Web host\nweb1")
 	p.awaitCounting()

@@ -14,7 +14,7 @@ cd "$(dirname "$0")/../.."
 readonly GOLANGCI_LINT_VERSION=2.12.2 ACTIONLINT_VERSION=1.7.12
 readonly KUBERNETES_VERSION=1.34.3 HELM_VERSION=4.2.0 ETCD_VERSION=3.4.16
 readonly ZIG_VERSION=0.15.2
-readonly OPTIONAL_GROUPS='test lint valgrind browser alerts'
+readonly OPTIONAL_GROUPS='test lint valgrind browser alerts databases'
 readonly cache="${XDG_CACHE_HOME:-$HOME/.cache}/coatcheck"
 
 # Tests replace the root directory in which the system's files are looked up.

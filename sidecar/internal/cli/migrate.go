@@ -3,6 +3,8 @@ package cli
 import (
 	"cmp"
 	"context"
+	"crypto/sha256"
+	"encoding/hex"
 	"errors"
 	"fmt"
 	"io"
@@ -17,6 +19,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/coatcheck/coatcheck/sidecar/internal/clock"
 	"github.com/coatcheck/coatcheck/sidecar/internal/config"
 	"github.com/coatcheck/coatcheck/sidecar/internal/migrate"
 	"github.com/coatcheck/coatcheck/sidecar/internal/store"
@@ -52,7 +55,7 @@ func (s *migrationOptions) resolvePrefix(cmd *cobra.Command, addresses ...string
 	if cmd.Flags().Changed("save-path") {
 		return migrate.TrustedSessionPrefix(s.savePath, s.prefix)
 	}
-	var common string
+	common := s.prefix
 	for n, address := range addresses {
 		prefix, err := migrate.TrustedSessionPrefix(address, s.prefix)
 		if err != nil {
@@ -65,6 +68,14 @@ func (s *migrationOptions) resolvePrefix(cmd *cobra.Command, addresses ...string
 		common = prefix
 	}
 	return common, nil
+}
+
+// resolveUserName returns --user as the daemon stores it.
+func (s *migrationOptions) resolveUserName() string {
+	if account, err := user.LookupId(s.php.User); err == nil {
+		return account.Username
+	}
+	return s.php.User
 }
 
 // loadHistory returns the history of the migration that the parts identify.
@@ -109,22 +120,29 @@ type importer struct {
 func newImport() *cobra.Command {
 	var i importer
 	cmd := &cobra.Command{
-		Use:   "import ADDRESS...",
-		Short: "Import sessions from Redis, memcached or files",
+		Use:   "import {ADDRESS... | -- COMMAND...}",
+		Short: "Import sessions from Redis, memcached, files or a database",
 		Long: `Import sessions from another handler without downtime or logging users out.
 
 After the initial pass, the command prints the settings that switch PHP to
-coatcheck. Once you apply them, requests block until a final incremental pass
-completes, usually in under a second.
+coatcheck, and keeps copying. Once you apply them, requests block until a final
+pass completes, usually in under a second. With several web hosts, run the
+command on each: the final passes wait up to 20 s for the last host to switch.
 
 The command fails if a source has no sessions or if a session cannot be copied.
 It is safe to rerun: it never overwrites a session that PHP has used in
 coatcheck, and never revives one that was logged out, unless the daemon has had
 to evict sessions since.
 
+To read a database, pass its client after --. The client runs once for each pass,
+and must print a line for each session, without a header: the ID, the expiry as
+a Unix time, and the data in hexadecimal (base64 for Laravel), separated by a tab
+or |. --timeout limits the wait for each line.
+
 ` + addressHelp,
 		Example: "  coatcheck import --dry-run tcp://127.0.0.1:6379\n  coatcheck import tcp://127.0.0.1:6379\n" +
-			"  coatcheck import --format laravel --prefix shop /srv/shop/storage/framework/sessions",
+			"  coatcheck import --format laravel --prefix shop /srv/shop/storage/framework/sessions\n" +
+			"  coatcheck import --format laravel --prefix shop -- mariadb shop -NBe 'select id, last_activity + 7200, payload from sessions'",
 		Args: cobra.MinimumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			ctx, stop := signal.NotifyContext(cmd.Context(), syscall.SIGINT, syscall.SIGTERM)
@@ -142,8 +160,16 @@ to evict sessions since.
 
 func (i *importer) run(ctx context.Context, cmd *cobra.Command, args []string) error {
 	job := migrate.Import{DryRun: i.dryRun, AllowEmpty: i.force, Progress: newProgressPrinter(cmd.ErrOrStderr())}
+	addresses := args
+	switch dash := cmd.ArgsLenAtDash(); {
+	case dash > 0:
+		return errors.New("pass either addresses or a command after --, but not both")
+	case dash == 0:
+		addresses = nil
+		job.Sources = []migrate.Source{migrate.Query{Command: args, PHP: i.php, Timeout: i.timeout, Stderr: cmd.ErrOrStderr()}}
+	}
 	var err error
-	if job.Prefix, err = i.resolvePrefix(cmd, args...); err != nil {
+	if job.Prefix, err = i.resolvePrefix(cmd, addresses...); err != nil {
 		return wrapFailure(err)
 	}
 	i.user = i.php.User
@@ -152,7 +178,7 @@ func (i *importer) run(ctx context.Context, cmd *cobra.Command, args []string) e
 	}
 	defer job.To.Close()
 	i.php.MaxSessionBytes = job.To.MaxFrame()
-	for _, address := range args {
+	for _, address := range addresses {
 		source, err := migrate.Open(address, i.php)
 		if err != nil {
 			return wrapFailure(err)
@@ -170,31 +196,82 @@ func (i *importer) run(ctx context.Context, cmd *cobra.Command, args []string) e
 
 func (i *importer) runPasses(ctx context.Context, out io.Writer, job *migrate.Import) error {
 	fmt.Fprintf(out, "Namespace: user %s, prefix %q\n", i.user, job.Prefix)
-	err := i.runPass(ctx, out, job)
-	if !i.dryRun {
-		err = errors.Join(err, job.History.Save())
+	if !i.once && !i.dryRun {
+		return i.runUntilCutover(ctx, out, job)
 	}
+	if err := i.runPass(ctx, out, job); err != nil {
+		return err
+	}
+	i.printSettings(out, job.Prefix)
+	return nil
+}
+
+// runUntilCutover copies sessions until PHP has switched to coatcheck on every host.
+func (i *importer) runUntilCutover(ctx context.Context, out io.Writer, job *migrate.Import) error {
+	cutover, err := i.newCutover(job)
 	if err != nil {
 		return err
 	}
-	if i.once || i.dryRun {
-		i.printSettings(out, job.Prefix)
-		return nil
+	if err := cutover.Join(ctx); err != nil {
+		return err
 	}
+	if err := i.runPass(ctx, out, job); err != nil {
+		return err
+	}
+	afterCatchUp := func(passErr error) {
+		if err := errors.Join(passErr, job.History.Save(), cutover.Renew(ctx)); err != nil {
+			fmt.Fprintf(out, "Warning: %v\n", err)
+		}
+	}
+	// Much may have changed during the first pass, and requests must not wait for all of it.
+	_, err = job.RunPass(ctx)
+	afterCatchUp(err)
+
 	// The hold must be in place before the operator applies the settings.
 	if _, err := job.Hold(ctx); err != nil {
 		return err
 	}
-	i.printSettings(out, job.Prefix)
-	fmt.Fprintln(out, "Apply them now, and reload php-fpm. Waiting for the first request...")
-	if err := waitForCutover(ctx, job); err != nil {
+	hosts, err := cutover.ListPendingHosts(ctx)
+	if err != nil {
 		return err
 	}
-	fmt.Fprintln(out, "PHP has switched to coatcheck. Running the final pass.")
-	if err := i.runPass(ctx, out, job); err != nil {
-		return errors.Join(err, job.History.Save())
+	fmt.Fprintf(out, "Hosts that have started this import: %s\n", strings.Join(hosts, ", "))
+	i.printSettings(out, job.Prefix)
+	fmt.Fprintln(out, "Apply them now, and reload php-fpm. Waiting for the first request...")
+	switchedAt, err := job.CopyUntilSwitch(ctx, afterCatchUp)
+	if err != nil {
+		return fmt.Errorf("interrupted before PHP switched to coatcheck: %w; rerun the import to pick up later changes", err)
+	}
+
+	fmt.Fprintln(out, "PHP has switched to coatcheck. The final pass runs when all hosts have switched.")
+	var passErr error
+	cutoverErr := cutover.Complete(ctx, switchedAt, func() { passErr = i.runPass(ctx, out, job) })
+	if err := errors.Join(cutoverErr, passErr); err != nil {
+		return fmt.Errorf("%w\n%s", err, incompleteCutoverAdvice)
 	}
 	return job.History.Discard()
+}
+
+const incompleteCutoverAdvice = `This host now serves sessions from coatcheck. A session may be stale if it changed
+in the source after the last successful pass, as on a host that switched late:
+its user can lose that change or login, and a logout can be undone.
+Switch any remaining host now, then repeat this command with --once on every host.
+That repairs the sessions that nobody has used in coatcheck yet. For the others,
+see "If the switch fails" in /usr/share/doc/coatcheck/guides/migration.md`
+
+func (i *importer) newCutover(job *migrate.Import) (*migrate.Cutover, error) {
+	hostName, err := os.Hostname()
+	if err != nil {
+		return nil, fmt.Errorf("read the host name: %w", err)
+	}
+	// Copies of a disk image may share the name, and containers share the boot ID.
+	hostID := sha256.Sum256(fmt.Appendf(nil, "%q %q %q", clock.ReadHost().BootID, hostName, i.socket))
+	return &migrate.Cutover{
+		Daemon:    job.To,
+		Namespace: i.resolveUserName() + ":" + job.Prefix,
+		HostName:  hostName,
+		HostID:    hex.EncodeToString(hostID[:]),
+	}, nil
 }
 
 // printSettings prints the settings that select the namespace of the imported sessions. It prints
@@ -212,11 +289,11 @@ func (i *importer) printSettings(out io.Writer, prefix string) {
 			fmt.Sprintf("coatcheck.prefix = %q", i.prefix),
 		}
 	case migrate.Laravel:
-		place = ".env, followed by php artisan config:cache"
-		socket = "COATCHECK_DSN=%q"
-		lines = []string{"SESSION_DRIVER=coatcheck", fmt.Sprintf("COATCHECK_SESSION_PREFIX=%q", prefix)}
+		place = "the application's php-fpm pool, after php artisan config:clear"
+		socket = "env[COATCHECK_DSN] = %q"
+		lines = []string{"env[SESSION_DRIVER] = coatcheck", fmt.Sprintf("env[COATCHECK_SESSION_PREFIX] = %q", prefix)}
 	case migrate.Symfony:
-		place = "config/packages, followed by bin/console cache:clear"
+		place = "config/packages; deploy them as in /usr/share/doc/coatcheck/guides/migration.md"
 		socket = "    dsn: %q"
 		lines = []string{
 			"framework:", "    session:", "        handler_id: coatcheck.session_handler",
@@ -246,30 +323,17 @@ env[MAGENTO_DC_SESSION__SAVE] = files. See /usr/share/doc/coatcheck/guides/magen
 OpenMage: also set <session_save> to coatcheck in app/etc/local.xml. It uses its
 own var/session as session.save_path, so import with that path as --save-path.`
 
-// waitForCutover returns once a PHP request is blocked waiting for the final pass.
-func waitForCutover(ctx context.Context, job *migrate.Import) error {
-	ticker := time.NewTicker(20 * time.Millisecond)
-	defer ticker.Stop()
-	for {
-		select {
-		case <-ticker.C:
-		case <-ctx.Done():
-			return errors.New("interrupted before PHP switched to coatcheck; rerun the import to pick up later changes")
-		}
-		if blocked, err := job.Hold(ctx); err != nil || blocked > 0 {
-			return err
-		}
-	}
-}
-
-// runPass runs one import pass and prints a summary.
+// runPass runs one import pass, records it, and prints a summary.
 func (i *importer) runPass(ctx context.Context, out io.Writer, job *migrate.Import) error {
 	start := time.Now()
 	stats, err := job.RunPass(ctx)
+	if !i.dryRun {
+		err = errors.Join(err, job.History.Save())
+	}
 	elapsed := time.Since(start).Round(time.Millisecond)
 	fmt.Fprintf(out, "%d sessions, %s (%s)\n%s", stats.Scanned, formatMegabytes(stats.Bytes), elapsed, stats.Outcomes)
 	if errors.Is(err, migrate.ErrNoSessions) {
-		return fmt.Errorf("%w; check the address, --format, --user and --lifetime, or pass --force if it is really empty", err)
+		return fmt.Errorf("%w; check the source, --format, --user and --lifetime, or pass --force if it is really empty", err)
 	}
 	if lost := stats.Outcomes.Lost(); err == nil && lost > 0 && !i.force {
 		return fmt.Errorf("%d sessions were not copied; fix the cause above and rerun, or pass --force to log their users out", lost)
@@ -327,11 +391,7 @@ func (e *exporter) run(cmd *cobra.Command, address string) error {
 	if err != nil {
 		return err
 	}
-	name := e.php.User
-	if account, err := user.LookupId(name); err == nil {
-		name = account.Username // as the daemon stores it
-	}
-	scope := exportScope{tenant: e.tenant, owner: cmp.Or(e.owner, name), prefix: prefix}
+	scope := exportScope{tenant: e.tenant, owner: cmp.Or(e.owner, e.resolveUserName()), prefix: prefix}
 	e.php.LockTimeout = e.source.timeout
 	destination, err := migrate.Open(address, e.php)
 	if err != nil {

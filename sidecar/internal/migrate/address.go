@@ -48,7 +48,7 @@ func Open(address string, php PHP) (Store, error) {
 				return nil, err
 			}
 		}
-		return &redisStore{client: redis.NewClient(options), php: php, prefix: prefix}, nil
+		return &redisStore{options: options, client: redis.NewClient(options), php: php, prefix: prefix}, nil
 	case "memcached":
 		prefix, err := selectKeyPrefix(u, defaults.memcached)
 		if err != nil {
@@ -118,7 +118,7 @@ func parseRedisOptions(u *url.URL) (*redis.Options, error) {
 		return nil, errPasswordInAddress
 	}
 	if u.Scheme == "tls" || u.Scheme == "rediss" {
-		o.TLSConfig, err = parseTLSOptions(u.Hostname(), q)
+		o.TLSConfig, err = parseTLSOptions(q)
 	}
 	return o, err
 }
@@ -133,9 +133,10 @@ func hasPassword(u *url.URL) bool {
 	return isSet
 }
 
-// parseTLSOptions translates PHP's SSL stream context options.
-func parseTLSOptions(host string, q url.Values) (*tls.Config, error) {
-	c := &tls.Config{ServerName: cmp.Or(q.Get("stream[peer_name]"), host)}
+// parseTLSOptions translates PHP's SSL stream context options. Without peer_name, each server is
+// verified against its own host name.
+func parseTLSOptions(q url.Values) (*tls.Config, error) {
+	c := &tls.Config{ServerName: q.Get("stream[peer_name]")}
 	switch q.Get("stream[verify_peer]") {
 	case "0", "false":
 		c.InsecureSkipVerify = true //nolint:gosec // explicitly requested with verify_peer

@@ -1,6 +1,7 @@
 package migrate
 
 import (
+	"cmp"
 	"crypto/tls"
 	"errors"
 	"net/url"
@@ -27,10 +28,10 @@ func TestOpen_PhpredisAddresses(t *testing.T) {
 		}
 		defer s.Close()
 		r := s.(*redisStore)
-		o := r.client.Options()
+		o := r.options
 		got := strings.Join([]string{o.Network, o.Addr, string(rune('0' + o.DB)), o.Username + ":" + o.Password, r.prefix}, " ")
 		if o.TLSConfig != nil {
-			got += " TLS " + o.TLSConfig.ServerName
+			got += " TLS " + cmp.Or(o.TLSConfig.ServerName, strings.Split(o.Addr, ":")[0]) // as in tls.Dial
 		}
 		if got != want {
 			t.Errorf("%s is %s, want %s", address, got, want)
@@ -44,7 +45,7 @@ func TestParseTLSOptions_VerifiesByDefault(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		return parseTLSOptions("h", q)
+		return parseTLSOptions(q)
 	}
 	if c, err := check(""); err != nil || c.InsecureSkipVerify {
 		t.Errorf("%v %v", c, err)

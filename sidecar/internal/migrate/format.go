@@ -155,4 +155,7 @@ func unserializeString(value []byte) (data []byte, ok bool) {
 	return data, ok && string(header[1]) == strconv.Itoa(len(data))
 }
 
-func (p PHP) maxSessionBytes() int { return cmp.Or(p.MaxSessionBytes, 256<<20) }
+// maxFrameBytes is the largest possible limits.max_frame.
+const maxFrameBytes = 256 << 20
+
+func (p PHP) maxSessionBytes() int { return cmp.Or(p.MaxSessionBytes, maxFrameBytes) }

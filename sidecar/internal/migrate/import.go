@@ -14,7 +14,7 @@ import (
 
 // Import copies sessions from other stores into a daemon.
 type Import struct {
-	Sources    []Store
+	Sources    []Source
 	To         *client.Client
 	Prefix     string         // see SessionPrefix
 	History    *History       // the IDs imported so far
@@ -45,6 +45,11 @@ var ErrNoSessions = errors.New("no sessions found")
 // RunPass copies the sessions that were created or modified since the previous pass, and propagates
 // deletions. On error, the returned Stats cover the work done so far.
 func (i *Import) RunPass(ctx context.Context) (Stats, error) {
+	return i.runPass(ctx, func() error { return nil })
+}
+
+// runPass calls checkpoint before each session, and stops if that returns an error.
+func (i *Import) runPass(ctx context.Context, checkpoint func() error) (Stats, error) {
 	if i.sent == nil {
 		i.sent = make(map[string]fingerprint)
 	}
@@ -54,6 +59,9 @@ func (i *Import) RunPass(ctx context.Context) (Stats, error) {
 	for _, source := range i.Sources {
 		scannedBefore := stats.Scanned
 		err := source.Each(ctx, stats.Outcomes, func(s Session) error {
+			if err := checkpoint(); err != nil {
+				return err
+			}
 			seen[s.ID] = struct{}{}
 			stats.Scanned++
 			stats.Bytes += int64(len(s.Data))
@@ -75,6 +83,9 @@ func (i *Import) RunPass(ctx context.Context) (Stats, error) {
 	for id := range i.History.entries {
 		if _, found := seen[id]; found {
 			continue
+		}
+		if err := checkpoint(); err != nil {
+			return stats, err
 		}
 		if err := i.propagateDeletion(ctx, id, stats.Outcomes); err != nil {
 			return stats, fmt.Errorf("propagate deletions: %w", err)
@@ -140,12 +151,12 @@ func (i *Import) propagateDeletion(ctx context.Context, id string, outcomes Tall
 		outcomes[Removed]++
 	}
 	delete(i.History.entries, id)
-	delete(i.sent, id)
 	return nil
 }
 
 func (i *Import) send(ctx context.Context, id string, namesAndValues ...any) (Outcome, error) {
 	params := append(wire.Fields("id", id, "prefix", i.Prefix), wire.Fields(namesAndValues...)...)
+	delete(i.sent, id) // if the request fails, the daemon may have either version
 	var result wire.TextResponse
 	if err := i.To.CallInto(ctx, "session.import", params, &result); err != nil {
 		return 0, err
@@ -163,4 +174,50 @@ func (i *Import) Hold(ctx context.Context) (int64, error) {
 	var blocked wire.IntResponse
 	err := i.To.CallInto(ctx, "session.hold", wire.Fields("prefix", i.Prefix), &blocked)
 	return int64(blocked), err
+}
+
+// catchUpInterval is the pause between the passes of CopyUntilSwitch.
+const catchUpInterval = time.Second
+
+var errSwitched = errors.New("PHP has switched to coatcheck")
+
+// CopyUntilSwitch runs passes until the hold blocks a request, so that little remains for the final
+// pass. It calls afterPass with the result of each, and continues after a failed one.
+//
+// It returns the last time at which no request was blocked yet.
+func (i *Import) CopyUntilSwitch(ctx context.Context, afterPass func(error)) (time.Time, error) {
+	lastPoll := time.Now()
+	pollHold := func() error {
+		if time.Since(lastPoll) < pollInterval {
+			return nil
+		}
+		blocked, err := i.Hold(ctx)
+		if err != nil {
+			return err
+		}
+		if blocked > 0 {
+			return errSwitched
+		}
+		lastPoll = time.Now()
+		return nil
+	}
+	nextPass := time.After(catchUpInterval)
+	for {
+		select {
+		case <-ctx.Done():
+			return time.Time{}, ctx.Err()
+		case <-nextPass:
+			if _, err := i.runPass(ctx, pollHold); !errors.Is(err, errSwitched) {
+				afterPass(err)
+			}
+			nextPass = time.After(catchUpInterval)
+		case <-time.After(pollInterval):
+		}
+		switch err := pollHold(); {
+		case errors.Is(err, errSwitched):
+			return lastPoll, nil
+		case err != nil:
+			return time.Time{}, err
+		}
+	}
 }

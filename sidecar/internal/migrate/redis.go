@@ -5,16 +5,18 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/redis/go-redis/v9"
 )
 
-// redisStore implements Store for Redis.
+// redisStore implements Store for Redis and Redis Cluster.
 type redisStore struct {
-	client *redis.Client
-	prefix string
-	php    PHP
+	options *redis.Options        // of the server in the address
+	client  redis.UniversalClient // a *redis.ClusterClient once Each has found a cluster
+	prefix  string
+	php     PHP
 }
 
 // scanCount is the COUNT hint for SCAN.
@@ -27,18 +29,55 @@ const (
 )
 
 func (r *redisStore) String() string {
-	o := r.client.Options()
+	o := r.options
 	return fmt.Sprintf("Redis at %s, database %d, key prefix %q", o.Addr, o.DB, r.prefix)
 }
 
 func (r *redisStore) Each(ctx context.Context, skipped Tally, visit func(Session) error) error {
-	// A standalone server rejects this command, and SCAN reports any other failure.
-	if r.client.ClusterInfo(ctx).Err() == nil {
-		return errors.New("the server is part of a Redis Cluster, which is not supported")
+	if err := r.discoverCluster(ctx); err != nil {
+		return err
 	}
+	cluster, isCluster := r.client.(*redis.ClusterClient)
+	if !isCluster {
+		return r.scanServer(ctx, r.client, skipped, visit)
+	}
+	var mu sync.Mutex // ForEachMaster is concurrent, and visit is not
+	return cluster.ForEachMaster(ctx, func(ctx context.Context, primary *redis.Client) error {
+		mu.Lock()
+		defer mu.Unlock()
+		return r.scanServer(ctx, primary, skipped, visit)
+	})
+}
+
+// discoverCluster replaces the client if its server is a node of a Redis Cluster, where SCAN would
+// silently return only that node's keys.
+func (r *redisStore) discoverCluster(ctx context.Context) error {
+	server, isSingleServer := r.client.(*redis.Client)
+	if !isSingleServer {
+		return nil
+	}
+	// An ACL can deny CLUSTER INFO to the site's user, but only a cluster rejects keys of different slots.
+	err := server.Exists(ctx, r.prefix+"a", r.prefix+"b").Err()
+	isCluster := redis.HasErrorPrefix(err, "CROSSSLOT") || redis.HasErrorPrefix(err, "MOVED")
+	if !isCluster {
+		return err
+	}
+	o := r.options
+	if o.Network == "unix" {
+		return errors.New("the server is a node of a Redis Cluster; pass its TCP address")
+	}
+	r.client = redis.NewClusterClient(&redis.ClusterOptions{
+		Addrs: []string{o.Addr}, Username: o.Username, Password: o.Password, TLSConfig: o.TLSConfig,
+		Protocol: o.Protocol, DisableIdentity: o.DisableIdentity, ContextTimeoutEnabled: o.ContextTimeoutEnabled,
+	})
+	return server.Close()
+}
+
+// scanServer visits the sessions whose keys are on one server.
+func (r *redisStore) scanServer(ctx context.Context, server redis.Cmdable, skipped Tally, visit func(Session) error) error {
 	pattern := escapeGlob(r.prefix) + "*"
 	for cursor := uint64(0); ; {
-		keys, next, err := r.client.Scan(ctx, cursor, pattern, scanCount).Result()
+		keys, next, err := server.Scan(ctx, cursor, pattern, scanCount).Result()
 		if err != nil {
 			return err
 		}

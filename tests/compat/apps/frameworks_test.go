@@ -119,7 +119,10 @@ func (b *browser) beginLogin(query string) (finish func() error) {
 		_, err := b.get("/login?until=" + signal + "&" + query)
 		result <- err
 	}()
-	b.s.awaitStatus("locks", 1)
+	harness.Eventually(b.s.t, harness.Timeout, "the login has read the session", func() (bool, string) {
+		_, err := os.Stat(signal + ".awaited")
+		return err == nil, fmt.Sprint(err)
+	})
 	return func() error {
 		harness.Must(b.s.t, os.WriteFile(signal, nil, 0o644))
 		return <-result
@@ -295,7 +298,7 @@ func TestSymfony_RejectsUnknownSessionIDs(t *testing.T) {
 func (s *site) artisan(args ...string) string {
 	s.t.Helper()
 	cmd := exec.Command("php", append([]string{filepath.Join(s.app, "artisan")}, args...)...)
-	cmd.Env = append(os.Environ(), "COATCHECK_SOCKET="+s.Socket())
+	cmd.Env = s.environment()
 	out, err := cmd.CombinedOutput()
 	if err != nil {
 		s.t.Fatalf("artisan %s: %v\n%s", strings.Join(args, " "), err, out)

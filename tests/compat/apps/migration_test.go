@@ -64,7 +64,7 @@ func TestMigration_KeepsUsersLoggedIn(t *testing.T) {
 	}
 }
 
-var printedPrefix = regexp.MustCompile(`(?:COATCHECK_SESSION_PREFIX=|  prefix: )"(.*)"`)
+var printedPrefix = regexp.MustCompile(`(?:COATCHECK_SESSION_PREFIX\] = |  prefix: )"(.*)"`)
 
 // deploy replaces the pool with one that has another environment.
 func (s *site) deploy(env map[string]string) {

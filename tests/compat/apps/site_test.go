@@ -36,6 +36,7 @@ type siteConfig struct {
 	app       string            // the directory under tests/compat/apps
 	extension bool              // load coatcheck's extension
 	ini       []string          // additional php.ini directives
+	conf      []string          // additional lines of the pool's configuration
 	env       map[string]string // worker environment; COATCHECK_SOCKET is always set
 	settings  string            // additional daemon settings
 	workers   int               // defaults to 4
@@ -83,7 +84,7 @@ func installApp(t *testing.T, name string) string {
 // startPool starts php-fpm with the site's current configuration, and directs all browsers to it.
 func (s *site) startPool(dir string) {
 	cfg := s.config
-	conf := []string{"env[COATCHECK_SOCKET]=" + s.Socket()}
+	conf := append([]string{"env[COATCHECK_SOCKET]=" + s.Socket()}, cfg.conf...)
 	for name, value := range cfg.env {
 		conf = append(conf, fmt.Sprintf("env[%s]=%q", name, value))
 	}

@@ -9,6 +9,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -77,7 +78,7 @@ func (s *site) incrementUntil(t *testing.T, id string, from int, stop chan struc
 // startCLI starts a coatcheck command, with its output in the process log.
 func startCLI(t *testing.T, d *harness.Daemon, args ...string) *harness.Process {
 	t.Helper()
-	cmd := exec.Command(harness.Binary, append(args, "--user", harness.WorkerName(t))...)
+	cmd := exec.Command(harness.Binary, slices.Insert(args, 1, "--user", harness.WorkerName(t))...)
 	cmd.Env = append(harness.Environment(), "COATCHECK_SOCKET="+d.Socket(), "COATCHECK_DATA="+d.Path("data"))
 	return harness.StartProcess(t, filepath.Join(harness.NewDir(t), "log"), cmd)
 }
@@ -91,6 +92,10 @@ func requireSuccess(t *testing.T, p *harness.Process, want string) {
 }
 
 func sessionID(i int) string { return fmt.Sprintf("session%025d", i) }
+
+func isStored(d *harness.Daemon, id string) bool {
+	return len(d.MustCall("server.sessions", "id", id).([]any)) > 0
+}
 
 // startRedis returns a client and the session.save_path for a new Redis server.
 func startRedis(t *testing.T) (*redis.Client, string) {
@@ -153,10 +158,10 @@ func TestImportExport_LiveRedisMigration(t *testing.T) {
 	harness.Must(t, source.Del(t.Context(), "SHOP:"+sessionID(100)).Err()) // logs out
 	harness.Must(t, source.Set(t.Context(), "SHOP:"+sessionID(sessions), "n|i:7;", time.Hour).Err())
 	s.switchPool(url)
-	requireSuccess(t, importer, "1 removed")
+	requireSuccess(t, importer, "PHP has switched")
 	for i, want := range map[int]int{100: 0, sessions: 8, sessions - 1: sessions} {
 		if want == 0 {
-			if len(d.MustCall("server.sessions", "id", sessionID(i)).([]any)) != 0 {
+			if isStored(d, sessionID(i)) {
 				t.Error("a deleted session was resurrected")
 			}
 		} else if n, err := s.increment(sessionID(i)); n != want {

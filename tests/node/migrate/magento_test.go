@@ -40,9 +40,7 @@ func TestImportExport_LiveMagentoMigration(t *testing.T) {
 	ini := append(d.SessionIni(), strings.Split(strings.Split(preview.Log(), "\n\n")[1], "\n")...)
 	s := &site{url: harness.StartPool(t, harness.NewDir(t), harness.PoolConfig{Ini: ini, Workers: 1}).Web.URL}
 	importer := startCLI(t, d, "import", "--format", "magento", address)
-	harness.Eventually(t, harness.Timeout, "the first pass has ended", func() (bool, string) {
-		return strings.Contains(importer.Log(), "Waiting for the first request"), importer.Log()
-	})
+	importer.AwaitOutput(t, "Waiting for the first request")
 	endRequest(running, 7)
 	endRequest(browsing, 1)
 	endRequest(firstVisit, 3)
@@ -53,7 +51,10 @@ func TestImportExport_LiveMagentoMigration(t *testing.T) {
 			t.Errorf("session %d: counter = %d, want %d: %v", i, n, want, err)
 		}
 	}
-	requireSuccess(t, importer, "1 removed")
+	requireSuccess(t, importer, "PHP has switched")
+	if isStored(d, sessionID(loggedOut)) {
+		t.Error("the session that was logged out in Redis was not removed")
+	}
 
 	requireSuccess(t, startCLI(t, d, "export", "--format", "magento", address), "4 copied")
 	for i, counter := range map[int]int{running: 8, browsing: 1, killed: 2, firstVisit: 4} {

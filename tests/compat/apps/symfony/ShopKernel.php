@@ -11,6 +11,7 @@ use Symfony\Bundle\FrameworkBundle\Kernel\MicroKernelTrait;
 use Symfony\Component\DependencyInjection\Loader\Configurator\ContainerConfigurator;
 use Symfony\Component\HttpFoundation\Request;
 use Symfony\Component\HttpFoundation\Response;
+use Symfony\Component\HttpFoundation\Session\Storage\Handler\PdoSessionHandler;
 use Symfony\Component\HttpKernel\Kernel;
 use Symfony\Component\Lock\Key;
 use Symfony\Component\Lock\LockFactory;
@@ -80,6 +81,7 @@ final class ShopKernel extends Kernel
         $session->start();
         $before = $session->getId();
         while ($request->query->has('until') && !file_exists($request->query->get('until'))) {
+            touch($request->query->get('until') . '.awaited');
             usleep(1000);
         }
         $session->set('user', $request->query->get('user'));
@@ -152,6 +154,7 @@ final class ShopKernel extends Kernel
                     'native' => null,
                     'file' => 'session.handler.native_file',
                     'redis' => 'redis://' . getenv('REDIS_SOCKET'),
+                    'database' => 'app.pdo_sessions',
                     default => 'coatcheck.session_handler',
                 },
                 'save_path' => __DIR__ . '/var/sessions',
@@ -172,6 +175,7 @@ final class ShopKernel extends Kernel
                 'merge_keys' => ['cart-*'],
             ],
         ]);
+        $container->services()->set('app.pdo_sessions', PdoSessionHandler::class)->args([getenv('DATABASE_DSN')]);
         $container->services()->alias('app.sessions', SessionRegistry::class)->public();
     }
 

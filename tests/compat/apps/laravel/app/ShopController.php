@@ -160,6 +160,7 @@ final class ShopController
     private static function waitForSignal(Request $request): void
     {
         while ($request->query->has('until') && !file_exists($request->query->get('until'))) {
+            touch($request->query->get('until') . '.awaited');
             usleep(1000);
         }
     }

@@ -5,6 +5,7 @@ declare(strict_types=1);
 return [
     'driver' => getenv('SESSION_DRIVER') ?: 'coatcheck',
     'files' => storage_path('sessions'),
+    'table' => 'sessions',
     'lifetime' => 120,
     'expire_on_close' => false,
     'encrypt' => (bool) getenv('SESSION_ENCRYPT'),

@@ -1,0 +1,10 @@
+<?php
+
+declare(strict_types=1);
+
+// The database session driver asks the default guard for the user.
+return [
+    'defaults' => ['guard' => 'web'],
+    'guards' => ['web' => ['driver' => 'session', 'provider' => 'users']],
+    'providers' => ['users' => ['driver' => 'database', 'table' => 'users']],
+];

@@ -1,0 +1,146 @@
+package migrate
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/coatcheck/coatcheck/tests/internal/harness"
+	"github.com/coatcheck/coatcheck/tools/dev/check"
+)
+
+// hexCounter is the data "n|i:1;" as a query prints it.
+const hexCounter = "6e7c693a313b"
+
+func formatRow(session int) string {
+	return fmt.Sprintf("%s\t%d\t%s\n", sessionID(session), time.Now().Add(time.Hour).Unix(), hexCounter)
+}
+
+// writeRows replaces a file atomically, because an import may be reading it.
+func writeRows(t *testing.T, path string, rows ...string) {
+	harness.Must(t, os.WriteFile(path+".new", []byte(strings.Join(rows, "")), 0o600))
+	harness.Must(t, os.Rename(path+".new", path))
+}
+
+func TestImport_FailedCommandChangesNothing(t *testing.T) {
+	t.Parallel()
+	d := harness.StartDaemon(t, "")
+	dir := harness.NewDir(t)
+	rows, script := filepath.Join(dir, "rows"), filepath.Join(dir, "script")
+	runImport := func(t *testing.T, ending string) *harness.Process {
+		writeRows(t, script, "cat "+rows+"\n", ending)
+		return startCLI(t, d, "import", "--once", "--force", "--", "sh", script, "--password=secret")
+	}
+	writeRows(t, rows, formatRow(1))
+	requireSuccess(t, runImport(t, ""), "1 copied")
+
+	for _, tc := range []struct{ name, secondLine, ending, want string }{
+		{name: "failure", ending: "exit 3", want: "the command failed: exit status 3"},
+		{name: "hang", ending: "sleep 600", want: "the command printed no line for 5s"},
+		{name: "hang after the output", ending: "exec sleep 600 >&-", want: "the command printed no line for 5s"},
+		{name: "truncated", secondLine: strings.TrimSpace(formatRow(3)), want: "the output ends in the middle"},
+		{name: "missing column", secondLine: sessionID(3) + "|" + hexCounter + "\n", want: "expected 3 columns, found 2"},
+		{name: "swapped columns", secondLine: "1|" + sessionID(3) + "|" + hexCounter + "\n", want: "the second column"},
+		{name: "milliseconds", secondLine: sessionID(3) + "|1800000000000|\n", want: "the second column"},
+		{name: "null", secondLine: sessionID(3) + "|1|NULL\n", want: "the third column is not hexadecimal"},
+	} {
+		t.Run(tc.name, func(t *testing.T) {
+			if strings.HasPrefix(tc.name, "hang") {
+				check.Slow(t)
+			}
+			writeRows(t, rows, formatRow(2), tc.secondLine)
+			importer := runImport(t, tc.ending)
+			requireFailure(t, importer, "line 2: "+tc.want)
+			for _, secret := range []string{sessionID(2), sessionID(3), hexCounter, "secret"} {
+				if strings.Contains(importer.Log(), secret) {
+					t.Errorf("the output contains %q:\n%s", secret, importer.Log())
+				}
+			}
+			if !isStored(d, sessionID(1)) || isStored(d, sessionID(2)) {
+				t.Error("the failed pass removed or copied a session")
+			}
+		})
+	}
+}
+
+func TestImport_TellsCommandsApartByTheirArguments(t *testing.T) {
+	t.Parallel()
+	d := harness.StartDaemon(t, "")
+	dir := harness.NewDir(t)
+	importRow := func(database string, session int) {
+		writeRows(t, filepath.Join(dir, database), formatRow(session))
+		requireSuccess(t, startCLI(t, d, "import", "--once", "--", "cat", filepath.Join(dir, database)), "1 copied")
+	}
+	importRow("first", 1)
+	importRow("second", 2)
+	importRow("second", 3)
+	for session, want := range map[int]bool{1: true, 2: false, 3: true} {
+		if got := isStored(d, sessionID(session)); got != want {
+			t.Errorf("session %d: stored = %v, want %v", session, got, want)
+		}
+	}
+}
+
+func TestImport_SurvivesFailedPassButReportsFailedFinalPass(t *testing.T) {
+	cluster := startCluster(t)
+	rows := filepath.Join(harness.NewDir(t), "rows")
+	writeRows(t, rows, formatRow(1))
+	host := startWebHost(t, cluster, "--", "cat", rows)
+	harness.Must(t, os.Remove(rows))
+	host.importer.AwaitOutput(t, "Warning: copy sessions")
+	host.sendFirstRequest(t, 1)(2)
+	requireIncompleteCutover(t, host.importer, "line 1: the command failed")
+}
+
+// startRedisCluster starts two primaries, and returns the address of one.
+func startRedisCluster(t *testing.T) string {
+	const port, slotsPerNode = "7379", 8192
+	network := fmt.Sprintf("127.191.%d.", os.Getpid()%256)
+	var nodes []*harness.Redis
+	for n := range 2 {
+		host := fmt.Sprint(network, n+1)
+		node := harness.DialRedis(t, harness.StartRedis(t, "--cluster-enabled", "yes", "--bind", host, "--port", port,
+			"--cluster-announce-ip", host))
+		node.Do("CLUSTER", "ADDSLOTSRANGE", fmt.Sprint(n*slotsPerNode), fmt.Sprint((n+1)*slotsPerNode-1))
+		node.Do("CLUSTER", "MEET", network+"1", port)
+		nodes = append(nodes, node)
+	}
+	for _, node := range nodes {
+		harness.Eventually(t, harness.Timeout, "the Redis Cluster has formed", func() (bool, string) {
+			info := node.Do("CLUSTER", "INFO").Text
+			return strings.Contains(info, "cluster_state:ok"), info
+		})
+	}
+	return network + "1:" + port
+}
+
+func TestImportExport_RedisCluster(t *testing.T) {
+	check.Slow(t)
+	t.Parallel()
+	const sessions, keyPrefix = 20, "PHPREDIS_CLUSTER_SESSION:"
+	seed := startRedisCluster(t)
+	phpredis := harness.StartPool(t, harness.NewDir(t), harness.PoolConfig{Extensions: true, Workers: 1, Ini: []string{
+		"session.save_handler=rediscluster", `session.save_path="seed[]=` + seed + `"`,
+		"auto_prepend_file=" + harness.Scripts + "/prepend.php",
+	}})
+	d, url := startDaemon(t)
+	expectCounters := func(url string, from, want int) {
+		t.Helper()
+		for i := from; i < sessions; i++ {
+			if n, err := (&site{url: url}).increment(sessionID(i)); n != want {
+				t.Fatalf("session %d: counter = %d, want %d: %v", i, n, want, err)
+			}
+		}
+	}
+	expectCounters(phpredis.Web.URL, 0, 1)
+	address := "tcp://" + seed + "?prefix=" + keyPrefix
+	requireSuccess(t, startCLI(t, d, "import", "--once", address), "20 copied")
+	phpredis.Get(sessionID(0), "destroy.php").MustBeOK(t)
+	requireSuccess(t, startCLI(t, d, "import", "--once", address), "1 removed")
+	expectCounters(url, 1, 2)
+	requireSuccess(t, startCLI(t, d, "export", address), "19 copied")
+	expectCounters(phpredis.Web.URL, 1, 3)
+}

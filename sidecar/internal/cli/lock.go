@@ -57,8 +57,8 @@ func (l *boundLock) baseParams() wire.Pairs {
 	return wire.Pairs{pair("name", l.name), pair("bucket", l.bucket), pair("token", l.token)}
 }
 
-// acquire blocks for up to wait until the lock is granted, retrying across daemon restarts. The
-// caller must call close, even after an error.
+// acquire blocks for up to wait until the lock is granted, retrying across daemon restarts and
+// crashes. The caller must call close, even after an error.
 func (l *boundLock) acquire(ctx context.Context, wait time.Duration) error {
 	deadline := time.Now().Add(wait)
 	var lastRestart time.Time // time of the last "starting" or "stopping" error
@@ -68,7 +68,12 @@ func (l *boundLock) acquire(ctx context.Context, wait time.Duration) error {
 			lastRestart = time.Now()
 		}
 		e, ok := errors.AsType[*exitError](err)
-		if !ok || e.code != exitUnreachable || time.Since(lastRestart) > l.timeout {
+		// An unknown outcome is safe to retry, because the same token gets the same grant.
+		isTransient := ok && (e.code == exitUnreachable || e.code == exitUnknown)
+		// Without a first connection, the path of the socket may be wrong.
+		isWaiting := l.client != nil && time.Now().Before(deadline)
+		hasTimeLeft := isWaiting || time.Since(lastRestart) <= l.timeout
+		if !isTransient || !hasTimeLeft {
 			return err
 		}
 		select {

@@ -2,6 +2,8 @@ package cli
 
 import (
 	"fmt"
+	"io"
+	"net"
 	"os"
 	"path/filepath"
 	"strconv"
@@ -11,6 +13,7 @@ import (
 	"time"
 
 	"github.com/coatcheck/coatcheck/tests/internal/harness"
+	"github.com/coatcheck/coatcheck/tools/dev/check"
 )
 
 // holdLock starts the helper process under lock run, and returns its PID once it is ready.
@@ -26,6 +29,14 @@ func (sh *shell) holdLockWith(command []string, args ...string) (s *process, pid
 		sh.t.Fatal(err)
 	}
 	return s, pid
+}
+
+func (sh *shell) awaitWaiter() {
+	sh.t.Helper()
+	eventually(sh.t, "a process waits for the lock", func() (bool, string) {
+		r := sh.run("locks", "--json")
+		return strings.Contains(r.out, `"waiters":1`), r.String()
+	})
 }
 
 func TestLockRun_PropagatesIOAndExitCode(t *testing.T) {
@@ -105,16 +116,70 @@ func TestLockRun_WaitSurvivesRestart(t *testing.T) {
 	sh.expect(75, "", "lock", "run", "l", "--wait", "60ms", "--", "true")
 	waiter := sh.startCLI("lock", "run", "l", "--wait", "1h", "--", "echo", "granted")
 	for range 2 {
-		eventually(t, "a process waits for the lock", func() (bool, string) {
-			r := sh.run("locks", "--json")
-			return strings.Contains(r.out, `"waiters":1`), r.String()
-		})
+		sh.awaitWaiter()
 		sh.Restart()
 	}
+	sh.awaitWaiter()
+	sh.Kill()
+	sh.Start()
 	holder.in.Close()
 	waiter.expect("granted")
 	if code := waiter.wait(); code != 0 {
 		t.Fatalf("the waiter exited with %d, want 0", code)
+	}
+}
+
+func TestLockRun_WaitsForStoppedDaemonUntilDeadline(t *testing.T) {
+	check.Slow(t)
+	const wait = 5 * time.Second
+	sh := newShell(t)
+	sh.MustCall("lock.acquire", "name", "l", "token", "holder")
+	start := time.Now()
+	waiter := sh.startCLI("lock", "run", "l", "--wait", wait.String(), "--timeout", "2s", "--", "echo", "granted")
+	sh.awaitWaiter()
+	sh.Stop()
+	waiter.expectEOF()
+	if code, elapsed := waiter.wait(), time.Since(start); code != 69 || elapsed < wait {
+		t.Errorf("the waiter exited with %d after %s, want 69 after %s", code, elapsed, wait)
+	}
+	// Without a first connection, the path of the socket may be wrong.
+	sh.expect(69, "", "lock", "run", "l", "--wait", "1h", "--", "true")
+}
+
+// With another token, the retry would wait for the lock that its first attempt holds.
+func TestLockRun_RecoversGrantWhoseResponseWasLost(t *testing.T) {
+	sh := newShell(t, "data = 'DIR/data'")
+	proxyPath := sh.Path("proxy")
+	proxy, err := net.Listen("unix", proxyPath)
+	harness.Must(t, err)
+	waiter := sh.startCLI("lock", "run", "l", "--socket", proxyPath, "--wait", "1h", "--lease", "1h", "--",
+		"printenv", "COATCHECK_FENCING_TOKEN")
+	front, err := proxy.Accept()
+	harness.Must(t, err)
+	back, err := net.Dial("unix", sh.Socket())
+	harness.Must(t, err)
+	defer back.Close()
+	go io.Copy(back, front)
+
+	// Relay only the response to the handshake, which carries a descriptor.
+	response := make([]byte, 4096)
+	control := make([]byte, syscall.CmsgSpace(4))
+	n, controlLen, _, _, err := back.(*net.UnixConn).ReadMsgUnix(response, control)
+	harness.Must(t, err)
+	_, _, err = front.(*net.UnixConn).WriteMsgUnix(response[:n], control[:controlLen], nil)
+	harness.Must(t, err)
+	_, err = back.Read(response) // the grant
+	harness.Must(t, err)
+	granted := sh.locks()[0].Holders[0].FencingToken
+
+	sh.Kill()
+	proxy.Close()
+	front.Close()
+	harness.Must(t, os.Symlink(sh.Socket(), proxyPath))
+	sh.Start()
+	waiter.expect(fmt.Sprint(granted))
+	if code := waiter.wait(); code != 0 {
+		t.Errorf("the waiter exited with %d, want 0", code)
 	}
 }
 
@@ -125,10 +190,7 @@ func TestLockRun_WaitLongerThanLease(t *testing.T) {
 	holder, _ := sh.holdLock("l")
 	waiter := sh.startCLI("lock", "run", "l", "--wait", "1h", "--lease", lease.String(), "--",
 		"sh", "-c", "echo granted; cat")
-	eventually(t, "a process waits for the lock", func() (bool, string) {
-		r := sh.run("locks", "--json")
-		return strings.Contains(r.out, `"waiters":1`), r.String()
-	})
+	sh.awaitWaiter()
 	// A second waiter that times out shows that the first has waited for longer than its lease.
 	sh.expect(75, "", "lock", "run", "l", "--wait", lease.String(), "--", "true")
 	holder.in.Close()

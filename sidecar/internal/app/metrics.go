@@ -34,6 +34,13 @@ func (c collector) Collect(ch chan<- prometheus.Metric) {
 	})
 }
 
+// RegisterLogMetric exports the number of records that the daemon's logger has dropped.
+func (a *App) RegisterLogMetric(dropped func() int64) {
+	a.registry.MustRegister(collector(func(emit emitFunc) {
+		emit("coatcheck_log_records_dropped_total", "Log records dropped because the log reader fell behind.", dropped())
+	}))
+}
+
 // daemonMetrics computes the metrics that no component registers itself.
 type daemonMetrics struct {
 	backend  *backend

@@ -23,6 +23,11 @@ func Run(args []string, in io.Reader, out, errOut io.Writer) int {
 	if err == nil {
 		return exitOK
 	}
+	return printError(errOut, err)
+}
+
+// printError prints why a command has failed, and returns its exit code.
+func printError(errOut io.Writer, err error) int {
 	exit, ok := errors.AsType[*exitError](err)
 	if !ok {
 		exit = &exitError{exitUsage, err}

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"context"
 	"errors"
 	"flag"
 	"fmt"
@@ -9,12 +10,14 @@ import (
 	"os"
 	"os/signal"
 	"syscall"
+	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/app"
 	"github.com/coatcheck/coatcheck/sidecar/internal/config"
 	"github.com/coatcheck/coatcheck/sidecar/internal/journal"
+	"github.com/coatcheck/coatcheck/sidecar/internal/loglimit"
 )
 
 func newServe() *cobra.Command {
@@ -40,6 +43,14 @@ file. See /usr/share/doc/coatcheck/reference/settings.md for all settings.`,
 	return cmd
 }
 
+// An exit waits only so long for a stalled log reader, because the next daemon cannot start until
+// then. A graceful restart must fit into the clients' default timeout of 2 s. After a failure, the
+// reason is worth a longer wait.
+const (
+	shutdownFlushTimeout = time.Second
+	failureFlushTimeout  = 10 * time.Second
+)
+
 func serve(cmd *cobra.Command, file string, flagValues map[string]string) error {
 	ctx, stop := signal.NotifyContext(cmd.Context(), syscall.SIGINT, syscall.SIGTERM)
 	defer stop()
@@ -49,10 +60,23 @@ func serve(cmd *cobra.Command, file string, flagValues map[string]string) error 
 	// Go would otherwise end the process once its log has no reader. Unlike an ignored signal, a caught
 	// one is not inherited. It stays caught, so that printing an error cannot change the exit code.
 	signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE)
-	cfg, log, err := loadSettings(cmd, file, flagValues)
+	cfg, warnings, err := config.Load(file, os.Environ(), flagValues)
 	if err != nil {
-		return err
+		return wrapFailure(err)
 	}
+	queue := loglimit.NewQueue(cmd.ErrOrStderr(), newLogger(cmd.ErrOrStderr(), cfg))
+	log := newLogger(queue, cfg)
+	logWarnings(log, warnings)
+	if err := runDaemon(ctx, cfg, log, queue, sighup); err != nil {
+		code := printError(queue, err)
+		queue.Close(failureFlushTimeout)
+		return &exitError{code: code}
+	}
+	queue.Close(shutdownFlushTimeout)
+	return nil
+}
+
+func runDaemon(ctx context.Context, cfg config.Config, log *slog.Logger, queue *loglimit.Queue, sighup <-chan os.Signal) error {
 	a, err := app.Start(cfg, Version, log)
 	if _, corrupt := errors.AsType[*journal.CorruptionError](err); corrupt || errors.Is(err, journal.ErrMissingKey) {
 		return &exitError{exitCorrupt, err}
@@ -60,6 +84,7 @@ func serve(cmd *cobra.Command, file string, flagValues map[string]string) error 
 	if err != nil {
 		return wrapFailure(err)
 	}
+	a.RegisterLogMetric(queue.Dropped)
 	for {
 		select {
 		case <-ctx.Done():
@@ -76,17 +101,10 @@ func serve(cmd *cobra.Command, file string, flagValues map[string]string) error 
 	}
 }
 
-// loadSettings returns the configuration and the logger that it selects, and logs its warnings.
-func loadSettings(cmd *cobra.Command, file string, flagValues map[string]string) (config.Config, *slog.Logger, error) {
-	cfg, warnings, err := config.Load(file, os.Environ(), flagValues)
-	if err != nil {
-		return cfg, nil, wrapFailure(err)
-	}
-	log := newLogger(cmd.ErrOrStderr(), cfg)
+func logWarnings(log *slog.Logger, warnings []string) {
 	for _, w := range warnings {
 		log.Warn(w)
 	}
-	return cfg, log, nil
 }
 
 func newLogger(w io.Writer, cfg config.Config) *slog.Logger {
@@ -113,10 +131,12 @@ processes have in use and sockets that cannot be created.`,
 		Example: "  sudo -u coatcheck coatcheck check-config /etc/coatcheck/coatcheck.toml",
 		Args:    cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			cfg, log, err := loadSettings(cmd, args[0], nil)
+			cfg, warnings, err := config.Load(args[0], os.Environ(), nil)
 			if err != nil {
-				return err
+				return wrapFailure(err)
 			}
+			log := newLogger(cmd.ErrOrStderr(), cfg)
+			logWarnings(log, warnings)
 			if daemonPID == 0 {
 				err = app.Preflight(cfg, log)
 			} else {

@@ -10,6 +10,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/coatcheck/coatcheck/tools/dev/check"
 )
 
 // syncBuffer is a buffer that is safe for concurrent use.
@@ -70,6 +72,27 @@ func TestServe_ConfigErrorsIncludeSource(t *testing.T) {
 	assertFails(t, exitFailed, "missing.toml", "serve", "--socket", socket, "--config", filepath.Join(dir, "missing.toml"))
 	t.Setenv("COATCHECK_LIMITS_CONNECTIONS", "none")
 	assertFails(t, exitFailed, "COATCHECK_LIMITS_CONNECTIONS", "serve", "--socket", socket)
+}
+
+// slowWriter stands in for a log reader that takes seconds to resume.
+type slowWriter struct{ syncBuffer }
+
+func (w *slowWriter) Write(b []byte) (int, error) {
+	if w.String() == "" {
+		time.Sleep(2 * shutdownFlushTimeout)
+	}
+	return w.syncBuffer.Write(b)
+}
+
+func TestServe_WaitsForSlowLogToReportFailure(t *testing.T) {
+	check.Slow(t)
+	var log slowWriter
+	args := []string{"serve", "--socket", filepath.Join(t.TempDir(), "s"), "--data", "/dev/null/data"}
+	code := Run(args, strings.NewReader(""), &log, &log)
+	_, reason, _ := strings.Cut(log.String(), "coatcheck: ")
+	if code != exitFailed || !strings.Contains(reason, "/dev/null") || strings.Count(reason, "\n") != 1 {
+		t.Errorf("exit code %d, want %d with the reason as the last line:\n%s", code, exitFailed, &log)
+	}
 }
 
 func TestCheckConfig(t *testing.T) {

@@ -1,4 +1,5 @@
-// Package loglimit rate-limits the log messages that clients can trigger at will.
+// Package loglimit rate-limits the log messages that clients can trigger at will, and keeps a slow
+// log reader from blocking the daemon.
 package loglimit
 
 import (

@@ -59,6 +59,7 @@ func TestAuth_MatchesRequirepass(t *testing.T) {
 	dial(t, control).expect("config set requirepass secret → +OK")
 	compareAuth(t, e.resp, control)
 	e.AwaitLog("authentication failed")
+	e.Stop() // flushes the log
 	if log := e.Log(); strings.Contains(log, "wrong") || strings.Contains(log, "secret") {
 		t.Errorf("password leaked to the log: %s", log)
 	}

@@ -88,6 +88,7 @@ func TestUnsupported_LogsNamesWithoutArguments(t *testing.T) {
 	e := startEndpoint(t)
 	for labels := range sendUnsupported(dial(t, e.resp).Redis) {
 		want := fmt.Sprintf("kind=%s name=%s ", labels[0], labels[1])
+		e.AwaitLog(want)
 		if n := strings.Count(e.Log(), want); n != 1 {
 			t.Errorf("%q was logged %d times, want once", want, n)
 		}

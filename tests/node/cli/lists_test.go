@@ -138,9 +138,7 @@ func TestLocks_ForceRelease(t *testing.T) {
 	sh.expect(75, "", "lock", "run", "l", "--", "true")
 	sh.expect(0, `{"released":true}`+"\n", "locks", "release", "l", "--force", "--json")
 	sh.expect(0, "", "lock", "run", "l", "--", "true")
-	if !strings.Contains(sh.Log(), "lock released by force") {
-		t.Error("the forced release was not logged")
-	}
+	sh.AwaitLog("lock released by force")
 }
 
 func (sh *shell) sessions(args ...string) (handles []string) {
@@ -205,6 +203,7 @@ func TestSessions_ForceRelease(t *testing.T) {
 	if locks := sh.locks(); len(locks) != 0 {
 		t.Fatalf("still held: %v", locks)
 	}
+	sh.Stop() // flushes the log
 	log := sh.Log()
 	// The message is rate-limited to one every ten seconds.
 	if n := strings.Count(log, "lock released by force"); n < 1 || n > 2 {

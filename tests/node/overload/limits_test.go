@@ -39,15 +39,16 @@ func TestConnectionLimit_RejectsWithReason(t *testing.T) {
 		}
 		return nil
 	})
-	if n := strings.Count(d.Log(), "connection rejected: connection limit reached"); n < 2 || n > 6 {
-		t.Errorf("%d rejections produced %d log lines, want 2 to 6", 2*rejected, n)
-	}
 	if n := d.Metric("coatcheck_connections_rejected_total"); n != rejected {
 		t.Errorf("rejection count = %v, want %d", n, rejected)
 	}
 	first[0].Close()
 	d.AwaitMetric("coatcheck_connections", 9)
 	d.Dial("s").MustCall("server.ping")
+	d.Stop() // flushes the log
+	if n := strings.Count(d.Log(), "connection rejected: connection limit reached"); n < 2 || n > 6 {
+		t.Errorf("%d rejections produced %d log lines, want 2 to 6", 2*rejected, n)
+	}
 }
 
 // maxBytesPerIdleConn leaves headroom over the measured 16 KiB, of which 6 KiB is goroutine stack
@@ -166,6 +167,7 @@ func TestInputBuffer_IsLimitedPerTenant(t *testing.T) {
 			d.AwaitMetric(`coatcheck_tenant_connections{tenant="default"}`, 0)
 			// Closing the connections must have released their quota.
 			d.Dial("s").MustCall("kv.set", "key", "k", "value", make([]byte, 15<<20))
+			d.Stop() // flushes the log
 			if n := strings.Count(d.Log(), "connection closed: input buffer limit reached"); n < 1 || n > 3 {
 				t.Errorf("got %d log lines, want 1 to 3", n)
 			}
@@ -211,6 +213,7 @@ func TestOutputBuffer_IsLimitedPerTenant(t *testing.T) {
 			if v := d.Dial("s").MustCall("kv.get", "key", "k"); len(v.([]byte)) != size {
 				t.Errorf("read only %d bytes after the stalled clients disconnected", len(v.([]byte)))
 			}
+			d.Stop() // flushes the log
 			logLines := strings.Count(d.Log(), "request rejected: output buffer limit reached")
 			logLines += strings.Count(d.Log(), "connection closed: write timed out")
 			if logLines < 1 || logLines > 3 {

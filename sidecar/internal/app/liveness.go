@@ -23,6 +23,11 @@ func (l *livenessFiles) isHolderAlive(tenant string, h *command.Holder) (alive, 
 	if f == nil {
 		return false, false
 	}
+	// A node cannot tell its own earlier boot from a running clone of its disk, so it leaves the
+	// locks of both to their leases. All holders in a standalone daemon's store were its own clients.
+	if l.cfg.Cluster.Enabled() && h.Client.LivenessScope != f.Scope() {
+		return false, false
+	}
 	return f.IsAlive(h.Client.LivenessID, h.Client.PID)
 }
 

@@ -13,6 +13,8 @@ type ClientInfo struct {
 	SAPI       string `cbor:"2,keyasint,omitzero"` // PHP SAPI or program name
 	Route      string `cbor:"3,keyasint,omitzero"` // route name or script; untrusted
 	LivenessID int64  `cbor:"4,keyasint,omitzero"` // see package liveness; 0 if none
+	// LivenessScope identifies where LivenessID can be probed; see liveness.File.Scope.
+	LivenessScope uint64 `cbor:"5,keyasint,omitzero"`
 }
 
 // Claim is a request for a session's lock or a named lock.

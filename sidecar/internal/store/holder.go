@@ -47,11 +47,11 @@ func (h *lockHolder) active(now int64) bool {
 // the lock name.
 const boundLockOverhead = 370
 
-const clientInfoSize = int64(unsafe.Sizeof(command.ClientInfo{}))
+const clientInfoSize = int(unsafe.Sizeof(command.ClientInfo{}))
 
 // cost estimates the memory that h references, excluding the struct itself.
 func (h *lockHolder) cost(nameLen int) int64 {
-	cost := allocSize(len(h.token)) + allocSize(len(h.owner)) + clientInfoSize
+	cost := allocSize(len(h.token)) + allocSize(len(h.owner)) + allocSize(clientInfoSize)
 	cost += allocSize(len(h.client.SAPI)) + allocSize(len(h.client.Route))
 	if h.bound {
 		cost += boundLockOverhead + allocSize(nameLen)

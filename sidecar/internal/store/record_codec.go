@@ -105,6 +105,7 @@ func encodeHolder(m *pb.Body, h *lockHolder) {
 	m.ClientSapi = bytesOf(h.client.SAPI)
 	m.ClientRoute = bytesOf(h.client.Route)
 	m.ClientLivenessId = h.client.LivenessID
+	m.ClientLivenessScope = h.client.LivenessScope
 }
 
 // appendNestedRecord adds an encoded record to a batch. Concatenating protobuf messages
@@ -225,10 +226,11 @@ func decodeHolder(m *pb.Body) lockHolder {
 		bound:        m.HolderBound,
 		revoked:      m.HolderRevoked,
 		client: &command.ClientInfo{
-			PID:        int(m.ClientPid),
-			SAPI:       string(m.ClientSapi),
-			Route:      string(m.ClientRoute),
-			LivenessID: m.ClientLivenessId,
+			PID:           int(m.ClientPid),
+			SAPI:          string(m.ClientSapi),
+			Route:         string(m.ClientRoute),
+			LivenessID:    m.ClientLivenessId,
+			LivenessScope: m.ClientLivenessScope,
 		},
 	}
 }

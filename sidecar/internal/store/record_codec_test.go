@@ -18,7 +18,7 @@ import (
 func sampleRecords() map[string]*record {
 	holder := lockHolder{
 		token: "token", fencingToken: 1, acquiredAt: 2, expiresAt: 3, bound: true, revoked: true,
-		client: &command.ClientInfo{PID: 4, SAPI: "cli", Route: "job.php", LivenessID: -5},
+		client: &command.ClientInfo{PID: 4, SAPI: "cli", Route: "job.php", LivenessID: -5, LivenessScope: 79},
 	}
 	namedHolder := holder
 	namedHolder.owner = "owner"

@@ -31,7 +31,7 @@ func randomCommand(rnd *rand.Rand, op command.Op, now int64) command.Command {
 		"If": rnd.IntN(5), "MustExist": rnd.IntN(5) == 0, "KeepTTL": rnd.IntN(2) == 0,
 		"Release": rnd.IntN(2) == 0, "Touch": rnd.IntN(4) == 0, "Shared": rnd.IntN(2) == 0, "Bound": rnd.IntN(2) == 0,
 		"Client": &command.ClientInfo{
-			PID: rnd.IntN(9), SAPI: "cli", Route: "x.php", LivenessID: now & 1 << 50,
+			PID: rnd.IntN(9), SAPI: "cli", Route: "x.php", LivenessID: now & 1 << 50, LivenessScope: uint64(now),
 		},
 		"FencingToken": uint64(now)<<logicalBits + rnd.Uint64N(3),
 		"Label":        [][]byte{nil, {}, []byte("user:1"), []byte("user:2")}[rnd.IntN(4)],

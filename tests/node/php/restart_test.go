@@ -71,6 +71,16 @@ func (s *site) holdWithEachClient(query ...string) (held []heldLocks) {
 	return held
 }
 
+// finishUndisturbed asserts that a request of holdWithEachClient still excludes the clients of other,
+// and that it can write its session.
+func (h heldLocks) finishUndisturbed(t *testing.T, other *site) {
+	t.Helper()
+	h.requireBusy(t, other)
+	response := h.session.finish().MustBeOK(t)
+	require(t, response.Fields["result"] == "held", "the named lock was lost: %s", response)
+	require(t, h.acquire(t, other) == 2, "the holder's write was lost")
+}
+
 // checkRestartKeepsLiveHolders restarts s, and contends through other. The PHP requests send
 // nothing, and nobody requests their locks, until the lease of s has run out.
 func checkRestartKeepsLiveHolders(t *testing.T, s, other *site, lease time.Duration) {
@@ -88,10 +98,7 @@ func checkRestartKeepsLiveHolders(t *testing.T, s, other *site, lease time.Durat
 	s.Start()
 	heldLocks{name: "cron"}.requireNamedBusy(t, other, lease+time.Second)
 	for _, h := range held {
-		h.requireBusy(t, other)
-		response := h.session.finish().MustBeOK(t)
-		require(t, response.Fields["result"] == "held", "the named lock was lost: %s", response)
-		require(t, h.acquire(t, other) == 2, "the holder's write was lost")
+		h.finishUndisturbed(t, other)
 	}
 	harness.Must(t, input.Close())
 	code, exited := cron.Wait()

@@ -39,6 +39,7 @@ type siteConfig struct {
 	pool            []string         // extra pool configuration lines
 	daemon          string           // extra daemon configuration
 	env             []string         // extra daemon environment variables
+	wrapper         []string         // command prefix of the daemon
 	socketActivated bool             // the socket is inherited, as from systemd, and survives restarts
 	cluster         *harness.Cluster // if not nil, the daemon is an agent of it
 }
@@ -63,6 +64,7 @@ func startSite(t *testing.T, cfg siteConfig) *site {
 		s.Daemon = harness.NewDaemon(t, settings)
 	}
 	s.Env = append(s.Env, cfg.env...)
+	s.Wrapper = cfg.wrapper
 	if cfg.socketActivated {
 		s.EnableSocketActivation()
 	}

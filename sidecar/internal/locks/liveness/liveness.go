@@ -19,9 +19,11 @@
 // # Does not guarantee
 //
 //   - That a dead client is detected: another client of the same File can lock every byte.
+//   - That a block-level copy of the file rejects the IDs of the original; see [File.Scope].
 package liveness
 
 import (
+	"cmp"
 	"crypto/rand"
 	"encoding/binary"
 	"errors"
@@ -35,6 +37,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/coatcheck/coatcheck/sidecar/internal/clock"
 	"github.com/coatcheck/coatcheck/sidecar/internal/platform"
 )
 
@@ -43,6 +46,7 @@ type File struct {
 	path     string
 	file     *os.File
 	info     os.FileInfo
+	scope    uint64
 	fileID   int64 // shifted to its position in a client ID
 	runID    int64 // shifted to its position in a client ID
 	sequence atomic.Int64
@@ -81,6 +85,7 @@ func Open(path string) (*File, error) {
 		path:   path,
 		file:   f,
 		info:   info,
+		scope:  deriveScope(info),
 		fileID: fileID,
 		runID:  int64(binary.LittleEndian.Uint16(runID[:])) << sequenceBits,
 	}, nil
@@ -102,7 +107,7 @@ func claimFile(f *os.File) (os.FileInfo, error) {
 }
 
 // deriveFileID hashes a random seed stored in the file, creating it if necessary, and the inode
-// number. Files on other hosts and restored backups therefore have different IDs.
+// number. A file that was recreated or restored from a backup therefore has another ID.
 func deriveFileID(f *os.File) (int64, error) {
 	var b [16]byte
 	if _, err := f.ReadAt(b[:8], 0); errors.Is(err, io.EOF) {
@@ -122,6 +127,21 @@ func deriveFileID(f *os.File) (int64, error) {
 	h.Write(b[:])
 	return int64(h.Sum64()&math.MaxInt64) >> fileIDShift << fileIDShift, nil
 }
+
+// deriveScope hashes what the kernel's file locks belong to. Virtual machines from one disk image
+// differ in the boot ID, and containers on one kernel in the device. If the boot ID is hidden, every
+// start counts as a reboot.
+func deriveScope(info os.FileInfo) uint64 {
+	bootID := cmp.Or(clock.ReadHost().BootID, rand.Text())
+	st := info.Sys().(*syscall.Stat_t)
+	h := fnv.New64a()
+	h.Write(fmt.Appendf(nil, "%s %d %d", bootID, st.Dev, st.Ino))
+	return h.Sum64()
+}
+
+// Scope identifies this copy of the file until the host reboots. IsAlive cannot see the byte locks
+// of another scope, and may report their running clients as dead.
+func (f *File) Scope() uint64 { return f.scope }
 
 // Register returns a descriptor and an ID for a client. The caller must close the descriptor. A
 // reconnecting client keeps previousID if it was issued for this file; a new client passes 0.

@@ -25,6 +25,9 @@ func handleHello(c *conn, req wire.HelloRequest) (wire.HelloResponse, error) {
 	if info.PID == 0 { // the client is in another PID namespace
 		info.PID = int(req.PID)
 	}
+	if c.s.cfg.Liveness != nil {
+		info.LivenessScope = c.s.cfg.Liveness.Scope()
+	}
 	resp := wire.HelloResponse{Version: wire.Version, ServerVersion: c.s.cfg.Version, MaxFrame: c.s.cfg.MaxFrame}
 	resp.NearCache = c.s.cfg.NearCache != nil
 	if req.LivenessID.Present && c.s.cfg.Liveness != nil && !c.req.Notification {

@@ -28,51 +28,52 @@ const (
 // Body is what follows the kind byte of a record. The kind determines which fields are used. The
 // message is flat, so that it can be encoded and decoded without allocating.
 type Body struct {
-	state              protoimpl.MessageState `protogen:"open.v1"`
-	Tenant             []byte                 `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
-	Bucket             []byte                 `protobuf:"bytes,2,opt,name=bucket,proto3" json:"bucket,omitempty"`
-	Key                []byte                 `protobuf:"bytes,3,opt,name=key,proto3" json:"key,omitempty"`
-	Revision           uint64                 `protobuf:"varint,4,opt,name=revision,proto3" json:"revision,omitempty"`
-	ExpiresAt          int64                  `protobuf:"varint,5,opt,name=expires_at,json=expiresAt,proto3" json:"expires_at,omitempty"`      // in a shard state, the end of the suspension of grants
-	Data               []byte                 `protobuf:"bytes,6,opt,name=data,proto3,oneof" json:"data,omitempty"`                            // absent for a session that has no data
-	HolderToken        []byte                 `protobuf:"bytes,7,opt,name=holder_token,json=holderToken,proto3" json:"holder_token,omitempty"` // empty if there is no holder
-	FencingToken       uint64                 `protobuf:"varint,8,opt,name=fencing_token,json=fencingToken,proto3" json:"fencing_token,omitempty"`
-	AcquiredAt         int64                  `protobuf:"varint,9,opt,name=acquired_at,json=acquiredAt,proto3" json:"acquired_at,omitempty"`
-	LeaseExpiry        int64                  `protobuf:"varint,10,opt,name=lease_expiry,json=leaseExpiry,proto3" json:"lease_expiry,omitempty"`
-	HolderBound        bool                   `protobuf:"varint,11,opt,name=holder_bound,json=holderBound,proto3" json:"holder_bound,omitempty"`
-	HolderRevoked      bool                   `protobuf:"varint,16,opt,name=holder_revoked,json=holderRevoked,proto3" json:"holder_revoked,omitempty"`
-	ClientPid          int64                  `protobuf:"varint,17,opt,name=client_pid,json=clientPid,proto3" json:"client_pid,omitempty"`
-	ClientSapi         []byte                 `protobuf:"bytes,18,opt,name=client_sapi,json=clientSapi,proto3" json:"client_sapi,omitempty"`
-	ClientRoute        []byte                 `protobuf:"bytes,19,opt,name=client_route,json=clientRoute,proto3" json:"client_route,omitempty"`
-	ClientLivenessId   int64                  `protobuf:"varint,20,opt,name=client_liveness_id,json=clientLivenessId,proto3" json:"client_liveness_id,omitempty"`
-	LastFencingToken   uint64                 `protobuf:"varint,12,opt,name=last_fencing_token,json=lastFencingToken,proto3" json:"last_fencing_token,omitempty"`
-	DataRevision       uint64                 `protobuf:"varint,13,opt,name=data_revision,json=dataRevision,proto3" json:"data_revision,omitempty"`
-	DestroyRevision    uint64                 `protobuf:"varint,21,opt,name=destroy_revision,json=destroyRevision,proto3" json:"destroy_revision,omitempty"`
-	TombstoneUntil     int64                  `protobuf:"varint,22,opt,name=tombstone_until,json=tombstoneUntil,proto3" json:"tombstone_until,omitempty"`
-	Mergeable          bool                   `protobuf:"varint,23,opt,name=mergeable,proto3" json:"mergeable,omitempty"`
-	Label              []byte                 `protobuf:"bytes,24,opt,name=label,proto3" json:"label,omitempty"`
-	Protected          bool                   `protobuf:"varint,38,opt,name=protected,proto3" json:"protected,omitempty"`
-	Imported           bool                   `protobuf:"varint,39,opt,name=imported,proto3" json:"imported,omitempty"`
-	Owner              []byte                 `protobuf:"bytes,40,opt,name=owner,proto3" json:"owner,omitempty"`
-	FirstRevision      uint64                 `protobuf:"varint,43,opt,name=first_revision,json=firstRevision,proto3" json:"first_revision,omitempty"`
-	Time               int64                  `protobuf:"varint,27,opt,name=time,proto3" json:"time,omitempty"` // of the grant or release; also of a change to a session, but not in a snapshot
-	Shared             bool                   `protobuf:"varint,28,opt,name=shared,proto3" json:"shared,omitempty"`
-	ReleasedToken      []byte                 `protobuf:"bytes,29,opt,name=released_token,json=releasedToken,proto3" json:"released_token,omitempty"`
-	HolderOwner        []byte                 `protobuf:"bytes,41,opt,name=holder_owner,json=holderOwner,proto3" json:"holder_owner,omitempty"`
-	ExtraSlots         uint64                 `protobuf:"varint,42,opt,name=extra_slots,json=extraSlots,proto3" json:"extra_slots,omitempty"`                         // the holder's weight minus 1
-	HashElements       [][]byte               `protobuf:"bytes,14,rep,name=hash_elements,json=hashElements,proto3" json:"hash_elements,omitempty"`                    // alternating names and values, or the deleted names
-	UncompressedLength uint64                 `protobuf:"varint,30,opt,name=uncompressed_length,json=uncompressedLength,proto3" json:"uncompressed_length,omitempty"` // 0 if data is not compressed
-	CacheEntry         bool                   `protobuf:"varint,44,opt,name=cache_entry,json=cacheEntry,proto3" json:"cache_entry,omitempty"`
-	BaseRevision       uint64                 `protobuf:"varint,31,opt,name=base_revision,json=baseRevision,proto3" json:"base_revision,omitempty"` // an append applies only to a string with this revision
-	BaseLength         uint64                 `protobuf:"varint,32,opt,name=base_length,json=baseLength,proto3" json:"base_length,omitempty"`       // and this length
-	NestedRecords      [][]byte               `protobuf:"bytes,15,rep,name=nested_records,json=nestedRecords,proto3" json:"nested_records,omitempty"`
-	Shard              uint64                 `protobuf:"varint,33,opt,name=shard,proto3" json:"shard,omitempty"`
-	ShardSet           []byte                 `protobuf:"bytes,34,opt,name=shard_set,json=shardSet,proto3" json:"shard_set,omitempty"` // a little-endian bitmap of the flushed shards
-	MaxPurgedToken     uint64                 `protobuf:"varint,35,opt,name=max_purged_token,json=maxPurgedToken,proto3" json:"max_purged_token,omitempty"`
-	RemovalRevisions   []uint64               `protobuf:"varint,36,rep,packed,name=removal_revisions,json=removalRevisions,proto3" json:"removal_revisions,omitempty"`
-	ShardRevision      uint64                 `protobuf:"varint,37,opt,name=shard_revision,json=shardRevision,proto3" json:"shard_revision,omitempty"`
-	unknownFields      protoimpl.UnknownFields
-	sizeCache          protoimpl.SizeCache
+	state               protoimpl.MessageState `protogen:"open.v1"`
+	Tenant              []byte                 `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
+	Bucket              []byte                 `protobuf:"bytes,2,opt,name=bucket,proto3" json:"bucket,omitempty"`
+	Key                 []byte                 `protobuf:"bytes,3,opt,name=key,proto3" json:"key,omitempty"`
+	Revision            uint64                 `protobuf:"varint,4,opt,name=revision,proto3" json:"revision,omitempty"`
+	ExpiresAt           int64                  `protobuf:"varint,5,opt,name=expires_at,json=expiresAt,proto3" json:"expires_at,omitempty"`      // in a shard state, the end of the suspension of grants
+	Data                []byte                 `protobuf:"bytes,6,opt,name=data,proto3,oneof" json:"data,omitempty"`                            // absent for a session that has no data
+	HolderToken         []byte                 `protobuf:"bytes,7,opt,name=holder_token,json=holderToken,proto3" json:"holder_token,omitempty"` // empty if there is no holder
+	FencingToken        uint64                 `protobuf:"varint,8,opt,name=fencing_token,json=fencingToken,proto3" json:"fencing_token,omitempty"`
+	AcquiredAt          int64                  `protobuf:"varint,9,opt,name=acquired_at,json=acquiredAt,proto3" json:"acquired_at,omitempty"`
+	LeaseExpiry         int64                  `protobuf:"varint,10,opt,name=lease_expiry,json=leaseExpiry,proto3" json:"lease_expiry,omitempty"`
+	HolderBound         bool                   `protobuf:"varint,11,opt,name=holder_bound,json=holderBound,proto3" json:"holder_bound,omitempty"`
+	HolderRevoked       bool                   `protobuf:"varint,16,opt,name=holder_revoked,json=holderRevoked,proto3" json:"holder_revoked,omitempty"`
+	ClientPid           int64                  `protobuf:"varint,17,opt,name=client_pid,json=clientPid,proto3" json:"client_pid,omitempty"`
+	ClientSapi          []byte                 `protobuf:"bytes,18,opt,name=client_sapi,json=clientSapi,proto3" json:"client_sapi,omitempty"`
+	ClientRoute         []byte                 `protobuf:"bytes,19,opt,name=client_route,json=clientRoute,proto3" json:"client_route,omitempty"`
+	ClientLivenessId    int64                  `protobuf:"varint,20,opt,name=client_liveness_id,json=clientLivenessId,proto3" json:"client_liveness_id,omitempty"`
+	ClientLivenessScope uint64                 `protobuf:"fixed64,45,opt,name=client_liveness_scope,json=clientLivenessScope,proto3" json:"client_liveness_scope,omitempty"`
+	LastFencingToken    uint64                 `protobuf:"varint,12,opt,name=last_fencing_token,json=lastFencingToken,proto3" json:"last_fencing_token,omitempty"`
+	DataRevision        uint64                 `protobuf:"varint,13,opt,name=data_revision,json=dataRevision,proto3" json:"data_revision,omitempty"`
+	DestroyRevision     uint64                 `protobuf:"varint,21,opt,name=destroy_revision,json=destroyRevision,proto3" json:"destroy_revision,omitempty"`
+	TombstoneUntil      int64                  `protobuf:"varint,22,opt,name=tombstone_until,json=tombstoneUntil,proto3" json:"tombstone_until,omitempty"`
+	Mergeable           bool                   `protobuf:"varint,23,opt,name=mergeable,proto3" json:"mergeable,omitempty"`
+	Label               []byte                 `protobuf:"bytes,24,opt,name=label,proto3" json:"label,omitempty"`
+	Protected           bool                   `protobuf:"varint,38,opt,name=protected,proto3" json:"protected,omitempty"`
+	Imported            bool                   `protobuf:"varint,39,opt,name=imported,proto3" json:"imported,omitempty"`
+	Owner               []byte                 `protobuf:"bytes,40,opt,name=owner,proto3" json:"owner,omitempty"`
+	FirstRevision       uint64                 `protobuf:"varint,43,opt,name=first_revision,json=firstRevision,proto3" json:"first_revision,omitempty"`
+	Time                int64                  `protobuf:"varint,27,opt,name=time,proto3" json:"time,omitempty"` // of the grant or release; also of a change to a session, but not in a snapshot
+	Shared              bool                   `protobuf:"varint,28,opt,name=shared,proto3" json:"shared,omitempty"`
+	ReleasedToken       []byte                 `protobuf:"bytes,29,opt,name=released_token,json=releasedToken,proto3" json:"released_token,omitempty"`
+	HolderOwner         []byte                 `protobuf:"bytes,41,opt,name=holder_owner,json=holderOwner,proto3" json:"holder_owner,omitempty"`
+	ExtraSlots          uint64                 `protobuf:"varint,42,opt,name=extra_slots,json=extraSlots,proto3" json:"extra_slots,omitempty"`                         // the holder's weight minus 1
+	HashElements        [][]byte               `protobuf:"bytes,14,rep,name=hash_elements,json=hashElements,proto3" json:"hash_elements,omitempty"`                    // alternating names and values, or the deleted names
+	UncompressedLength  uint64                 `protobuf:"varint,30,opt,name=uncompressed_length,json=uncompressedLength,proto3" json:"uncompressed_length,omitempty"` // 0 if data is not compressed
+	CacheEntry          bool                   `protobuf:"varint,44,opt,name=cache_entry,json=cacheEntry,proto3" json:"cache_entry,omitempty"`
+	BaseRevision        uint64                 `protobuf:"varint,31,opt,name=base_revision,json=baseRevision,proto3" json:"base_revision,omitempty"` // an append applies only to a string with this revision
+	BaseLength          uint64                 `protobuf:"varint,32,opt,name=base_length,json=baseLength,proto3" json:"base_length,omitempty"`       // and this length
+	NestedRecords       [][]byte               `protobuf:"bytes,15,rep,name=nested_records,json=nestedRecords,proto3" json:"nested_records,omitempty"`
+	Shard               uint64                 `protobuf:"varint,33,opt,name=shard,proto3" json:"shard,omitempty"`
+	ShardSet            []byte                 `protobuf:"bytes,34,opt,name=shard_set,json=shardSet,proto3" json:"shard_set,omitempty"` // a little-endian bitmap of the flushed shards
+	MaxPurgedToken      uint64                 `protobuf:"varint,35,opt,name=max_purged_token,json=maxPurgedToken,proto3" json:"max_purged_token,omitempty"`
+	RemovalRevisions    []uint64               `protobuf:"varint,36,rep,packed,name=removal_revisions,json=removalRevisions,proto3" json:"removal_revisions,omitempty"`
+	ShardRevision       uint64                 `protobuf:"varint,37,opt,name=shard_revision,json=shardRevision,proto3" json:"shard_revision,omitempty"`
+	unknownFields       protoimpl.UnknownFields
+	sizeCache           protoimpl.SizeCache
 }
 
 func (x *Body) Reset() {
@@ -213,6 +214,13 @@ func (x *Body) GetClientRoute() []byte {
 func (x *Body) GetClientLivenessId() int64 {
 	if x != nil {
 		return x.ClientLivenessId
+	}
+	return 0
+}
+
+func (x *Body) GetClientLivenessScope() uint64 {
+	if x != nil {
+		return x.ClientLivenessScope
 	}
 	return 0
 }
@@ -465,7 +473,7 @@ var File_record_proto protoreflect.FileDescriptor
 
 const file_record_proto_rawDesc = "" +
 	"\n" +
-	"\frecord.proto\x12\x10coatcheck.record\"\x8a\v\n" +
+	"\frecord.proto\x12\x10coatcheck.record\"\xbe\v\n" +
 	"\x04Body\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\fR\x06tenant\x12\x16\n" +
 	"\x06bucket\x18\x02 \x01(\fR\x06bucket\x12\x10\n" +
@@ -487,7 +495,8 @@ const file_record_proto_rawDesc = "" +
 	"\vclient_sapi\x18\x12 \x01(\fR\n" +
 	"clientSapi\x12!\n" +
 	"\fclient_route\x18\x13 \x01(\fR\vclientRoute\x12,\n" +
-	"\x12client_liveness_id\x18\x14 \x01(\x03R\x10clientLivenessId\x12,\n" +
+	"\x12client_liveness_id\x18\x14 \x01(\x03R\x10clientLivenessId\x122\n" +
+	"\x15client_liveness_scope\x18- \x01(\x06R\x13clientLivenessScope\x12,\n" +
 	"\x12last_fencing_token\x18\f \x01(\x04R\x10lastFencingToken\x12#\n" +
 	"\rdata_revision\x18\r \x01(\x04R\fdataRevision\x12)\n" +
 	"\x10destroy_revision\x18\x15 \x01(\x04R\x0fdestroyRevision\x12'\n" +

@@ -5,6 +5,7 @@
 package record
 
 import (
+	binary "encoding/binary"
 	fmt "fmt"
 	protohelpers "github.com/planetscale/vtprotobuf/protohelpers"
 	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
@@ -44,6 +45,14 @@ func (m *Body) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 	_ = i
 	var l int
 	_ = l
+	if m.ClientLivenessScope != 0 {
+		i -= 8
+		binary.LittleEndian.PutUint64(dAtA[i:], uint64(m.ClientLivenessScope))
+		i--
+		dAtA[i] = 0x2
+		i--
+		dAtA[i] = 0xe9
+	}
 	if m.CacheEntry {
 		i--
 		if m.CacheEntry {
@@ -598,6 +607,9 @@ func (m *Body) SizeVT() (n int) {
 	}
 	if m.CacheEntry {
 		n += 3
+	}
+	if m.ClientLivenessScope != 0 {
+		n += 10
 	}
 	return n
 }
@@ -1681,6 +1693,16 @@ func (m *Body) UnmarshalVTUnsafe(dAtA []byte) error {
 				}
 			}
 			m.CacheEntry = bool(v != 0)
+		case 45:
+			if wireType != 1 {
+				return fmt.Errorf("proto: wrong wireType = %d for field ClientLivenessScope", wireType)
+			}
+			m.ClientLivenessScope = 0
+			if (iNdEx + 8) > l {
+				return io.ErrUnexpectedEOF
+			}
+			m.ClientLivenessScope = uint64(binary.LittleEndian.Uint64(dAtA[iNdEx:]))
+			iNdEx += 8
 		default:
 			iNdEx = preIndex
 			skippy, err := protohelpers.Skip(dAtA[iNdEx:])

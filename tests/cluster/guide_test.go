@@ -36,25 +36,54 @@ type guideHost struct {
 	localize *strings.Replacer
 }
 
+// newGuideHosts starts a standalone daemon on each node. The hosts are named web1, web2 and so on.
+func newGuideHosts(t *testing.T, cl *cluster) (hosts []*guideHost) {
+	for i, n := range cl.nodes {
+		hosts = append(hosts, newGuideHost(t, n, fmt.Sprint("web", i+1)))
+		n.callWithRetry("server.status")
+	}
+	return hosts
+}
+
 func newGuideHost(t *testing.T, n *node, name string) *guideHost {
 	n.name = name
+	loopback := n.address
+	if n.netns != nil {
+		loopback = "127.0.0.1"
+	}
 	h := &guideHost{node: n, localize: strings.NewReplacer(
-		"/etc/coatcheck", n.Dir, "/var/lib/coatcheck", n.dataDir(), "127.0.0.1:", n.address+":", "10.0.0.", n.cluster.subnet+".",
+		"/etc/coatcheck", n.Dir, "/var/lib/coatcheck", n.dataDir(), "127.0.0.1:", loopback+":", "10.0.0.", n.cluster.subnet+".",
 		"chown coatcheck", fmt.Sprint("chown ", os.Getuid()), `socket_group = "coatcheck-clients"`, "",
 	)}
 	packaged, err := exec.Command(filepath.Join(harness.Root, "tools/packaging/config.sh")).Output()
 	harness.Must(t, err)
 	harness.Must(t, os.WriteFile(h.Path("coatcheck.toml"), []byte(h.localize.Replace(string(packaged))), 0o644))
 	h.serve()
-	h.Env = []string{"COATCHECK_CLUSTER_NAME=" + name} // the default is the hostname, which the nodes share
 	return h
 }
 
 // serve starts the daemon without waiting for it, like a reload of the unit.
 func (h *guideHost) serve() {
-	cmd := exec.Command(harness.Binary, "serve", "--config", h.Path("coatcheck.toml"), "--socket", h.Socket())
-	cmd.Env = append(harness.Environment(), h.Env...)
+	args := append(priorityCommand(), h.netnsCommand()...)
+	args = append(args, harness.Binary, "serve", "--config", h.Path("coatcheck.toml"), "--socket", h.Socket())
+	cmd := exec.Command(args[0], args[1:]...)
+	cmd.Env = harness.Environment()
 	h.Process = harness.StartProcess(h.cluster.t, h.Path("daemon.log"), cmd)
+}
+
+// command prepares a shell that runs commands of the guide on this host.
+func (h *guideHost) command(commands string) *exec.Cmd {
+	args := append(h.netnsCommand(), "bash", "-ec", h.localize.Replace(commands))
+	cmd := exec.Command(args[0], args[1:]...)
+	cmd.Dir = h.Dir
+	cmd.Env = append(harness.Environment(), "COATCHECK_SOCKET="+h.Socket(), "PATH="+filepath.Dir(harness.Binary)+":"+os.Getenv("PATH"))
+	return cmd
+}
+
+// startCommand runs one command of the guide in the background.
+func (h *guideHost) startCommand(command string) *harness.Process {
+	t := h.cluster.t
+	return harness.StartProcess(t, filepath.Join(harness.NewDir(t), "command.log"), h.command("exec "+command))
 }
 
 // follow runs commands of the guide, and returns their output.
@@ -63,10 +92,7 @@ func (h *guideHost) follow(commands string) string {
 	t.Helper()
 	systemctl := fmt.Sprintf(`systemctl() { test "$*" = "reload coatcheck"; coatcheck check-config %q; echo reloading; }`,
 		h.Path("coatcheck.toml"))
-	cmd := exec.Command("bash", "-ec", systemctl+"\n"+h.localize.Replace(commands))
-	cmd.Dir = h.Dir
-	cmd.Env = append(harness.Environment(), "COATCHECK_SOCKET="+h.Socket(), "PATH="+filepath.Dir(harness.Binary)+":"+os.Getenv("PATH"))
-	output, err := cmd.CombinedOutput()
+	output, err := h.command(systemctl + "\n" + commands).CombinedOutput()
 	if err != nil {
 		t.Fatalf("%s: %v\n%s\n%s", h, err, commands, output)
 	}
@@ -97,6 +123,17 @@ func (h *guideHost) configure(block string) {
 	harness.Must(t, os.WriteFile(h.Path("coatcheck.toml"), []byte(strings.Join(lines, "\n")), 0o644))
 }
 
+// configureServer is like configure, with this host's address in place of the first server's.
+func (h *guideHost) configureServer(block string) {
+	h.configure(strings.ReplaceAll(block, `= "10.0.0.1`, `= "`+h.address))
+	h.configureName()
+}
+
+// configureName overrides the default, which is the hostname that the nodes share.
+func (h *guideHost) configureName() {
+	h.configure(fmt.Sprintf("[cluster]\nname = %q", h.name))
+}
+
 // locateSettings returns the index of each setting's line, by table and key.
 func locateSettings(lines []string) map[string]int {
 	positions := make(map[string]int)
@@ -125,18 +162,14 @@ func TestGuide_SetsUpClusterAndCertificatesOnPackagedConfiguration(t *testing.T)
 	t.Parallel()
 	check.RequireProgram(t, "openssl")
 	cl := newCluster(t, config{agents: 1})
-	var hosts []*guideHost
-	for i, n := range cl.nodes {
-		hosts = append(hosts, newGuideHost(t, n, fmt.Sprint("web", i+1)))
-		n.callWithRetry("server.status")
-	}
+	hosts := newGuideHosts(t, cl)
 	first, agent := hosts[0], hosts[3]
 
 	steps := guideBlocks(t, "cluster.md", "Three servers", 5)
 	first.follow(steps[0])
-	for i, h := range hosts[:3] {
+	for _, h := range hosts[:3] {
 		h.copyFrom(first, "cluster.secret")
-		h.configure(strings.ReplaceAll(steps[1], `= "10.0.0.1`, fmt.Sprint(`= "10.0.0.`, i+1)))
+		h.configureServer(steps[1])
 		h.follow(steps[2])
 	}
 	for line := range strings.Lines(steps[3]) {
@@ -150,6 +183,7 @@ func TestGuide_SetsUpClusterAndCertificatesOnPackagedConfiguration(t *testing.T)
 	agent.copyFrom(first, "cluster.secret")
 	steps = guideBlocks(t, "cluster.md", "Servers plus agents", 2)
 	agent.configure(steps[0])
+	agent.configureName()
 	agent.follow(steps[1])
 	agent.callWithRetry("kv.set", "key", "k", "value", "v")
 

@@ -10,7 +10,7 @@ TEST =
 export PATH := $(CURDIR)/bin/toolchain:$(PATH)
 
 .DEFAULT_GOAL := help
-.PHONY: help run test test-all lint fmt bench build ext deb composer-archives release clean
+.PHONY: help run test test-all lint fmt bench bench-sentinel build ext deb composer-archives release clean
 
 help: ## List the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-17s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -58,6 +58,11 @@ bench: ## Benchmark against phpredis, Redis, memcached and files (30 minutes)
 	tests/bench/run.sh -suite values
 	tests/bench/run.sh -suite near-cache
 	tests/bench/run.sh -suite memory
+
+bench-sentinel: ## Compare a failover with that of Redis with Sentinel (needs root; 15 minutes)
+	tools/dev/install.sh build test
+	$(MAKE) ext
+	$(GO) test -run '^$$' -bench VersusSentinel -benchtime 1x -count $${BENCH_ROUNDS:-5} ./tests/cluster
 
 clean: ## Remove build and test artifacts
 	git clean -fdXq -- bin dist run tests phpext-shim

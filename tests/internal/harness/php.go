@@ -9,6 +9,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"syscall"
@@ -25,6 +26,7 @@ type PoolConfig struct {
 	Docroot    string   // defaults to Scripts
 	Fallback   string   // optional front controller for paths that match no script
 	Extensions bool     // load the extensions that are installed on this machine
+	Wrapper    []string // optional command prefix, such as nsenter
 }
 
 // Pool is a php-fpm pool behind an HTTP server. An unexpected worker crash fails the test.
@@ -90,7 +92,8 @@ func StartPool(t testing.TB, dir string, p PoolConfig) *Pool {
 		text := strings.ReplaceAll(strings.Join(lines, "\n")+"\n", "DIR", dir)
 		Must(t, os.WriteFile(file, []byte(text), 0o644))
 	}
-	cmd := exec.Command(check.RequireFPM(t), "-F", "-R", "-y", conf, "-c", ini)
+	command := slices.Concat(p.Wrapper, []string{check.RequireFPM(t), "-F", "-R", "-y", conf, "-c", ini})
+	cmd := exec.Command(command[0], command[1:]...)
 	cmd.Env = Environment()
 	if !p.Extensions {
 		cmd.Env = append(cmd.Env, "PHP_INI_SCAN_DIR=")

@@ -28,6 +28,13 @@ func StartRedis(t testing.TB, options ...string) string {
 		"--unixsocket", socket, "--save", "", "--appendonly", "no", "--dir", dir)
 	cmd.Args = append(cmd.Args, options...)
 	p := StartProcess(t, filepath.Join(dir, "redis.log"), cmd)
+	AwaitRedis(t, p, socket)
+	return socket
+}
+
+// AwaitRedis waits until the redis-server p accepts connections on its socket.
+func AwaitRedis(t testing.TB, p *Process, socket string) {
+	t.Helper()
 	Eventually(t, Timeout, "redis-server accepts connections", func() (bool, string) {
 		c, err := net.Dial("unix", socket)
 		if err != nil {
@@ -35,7 +42,6 @@ func StartRedis(t testing.TB, options ...string) string {
 		}
 		return c.Close() == nil, ""
 	})
-	return socket
 }
 
 // StartLRURedis starts a redis-server with allkeys-lru that php-fpm workers can use. It has limit bytes

@@ -246,6 +246,7 @@ func (i *importer) runUntilCutover(ctx context.Context, out io.Writer, job *migr
 	fmt.Fprintln(out, "PHP has switched to coatcheck. The final pass runs when all hosts have switched.")
 	var passErr error
 	cutoverErr := cutover.Complete(ctx, switchedAt, func() { passErr = i.runPass(ctx, out, job) })
+	fmt.Fprintf(out, "Requests waited for up to %s.\n", time.Since(switchedAt).Round(time.Millisecond))
 	if err := errors.Join(cutoverErr, passErr); err != nil {
 		return fmt.Errorf("%w\n%s", err, incompleteCutoverAdvice)
 	}

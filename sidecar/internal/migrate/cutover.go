@@ -101,7 +101,7 @@ func (c *Cutover) passBarrier(ctx context.Context, s stage, deadline time.Time) 
 	// A release that fails may still have been applied, which the wait then shows.
 	releaseErr := c.Daemon.CallInto(ctx, "lock.release", c.lockParams(s), &wasAwaited)
 	if releaseErr == nil && !wasAwaited {
-		return errors.New("the other hosts have continued without this one")
+		return errors.New("the other hosts have continued without this one, or its lock was revoked")
 	}
 	for {
 		hosts, err := c.listHosts(ctx, s)

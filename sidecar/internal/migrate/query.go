@@ -139,11 +139,13 @@ func (q Query) parseRow(line []byte) (Session, error) {
 	if !bytes.Contains(line, separator) {
 		separator = []byte("|")
 	}
-	if count := bytes.Count(line, separator) + 1; count != 3 {
+	columns := bytes.Split(line, separator)
+	count := len(columns)
+	if count < 3 {
 		return Session{}, fmt.Errorf("expected 3 columns, found %d; print the ID, expiry and data, separated by a tab or |", count)
 	}
-	columns := bytes.Split(line, separator)
-	expiry, err := strconv.ParseUint(string(columns[1]), 10, unixTimeBits)
+	id := bytes.Join(columns[:count-2], separator) // a visitor may have chosen one that contains "|"
+	expiry, err := strconv.ParseUint(string(columns[count-2]), 10, unixTimeBits)
 	if err != nil {
 		return Session{}, errors.New("the second column is not a Unix time in seconds; check the query, and turn off column headers")
 	}
@@ -151,9 +153,9 @@ func (q Query) parseRow(line []byte) (Session, error) {
 	if q.PHP.Format == Laravel {
 		encoding, decode = "base64", base64.StdEncoding.AppendDecode
 	}
-	data, err := decode(nil, columns[2])
+	data, err := decode(nil, columns[count-1])
 	if err != nil {
 		return Session{}, fmt.Errorf("the third column is not %s; check the query and --format", encoding)
 	}
-	return Session{ID: string(columns[0]), Data: data, Expires: time.Unix(int64(expiry), 0)}, nil
+	return Session{ID: string(id), Data: data, Expires: time.Unix(int64(expiry), 0)}, nil
 }

@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
+	"regexp"
 	"strings"
 	"sync"
 	"time"
@@ -37,15 +39,65 @@ func (r *redisStore) Each(ctx context.Context, skipped Tally, visit func(Session
 	if err := r.discoverCluster(ctx); err != nil {
 		return err
 	}
-	cluster, isCluster := r.client.(*redis.ClusterClient)
-	if !isCluster {
-		return r.scanServer(ctx, r.client, skipped, visit)
+	if cluster, isCluster := r.client.(*redis.ClusterClient); isCluster {
+		return r.scanCluster(ctx, cluster, skipped, visit)
 	}
-	var mu sync.Mutex // ForEachMaster is concurrent, and visit is not
-	return cluster.ForEachMaster(ctx, func(ctx context.Context, primary *redis.Client) error {
+	// A proxy or an ACL may reject INFO, and SCAN reports any other failure.
+	if strings.Contains(r.client.Info(ctx, "replication").Val(), "role:slave") {
+		return errors.New("the server is a replica, which may lack the latest changes; pass the address of the primary")
+	}
+	return r.scanServer(ctx, r.client, skipped, visit)
+}
+
+var errResharding = errors.New("the cluster is moving slots, so sessions could be missed; retry after the resharding or failover")
+
+// scanCluster visits the sessions on all primaries. It fails if keys may have moved between them.
+func (r *redisStore) scanCluster(ctx context.Context, cluster *redis.ClusterClient, skipped Tally, visit func(Session) error) error {
+	before, err := readSlots(ctx, cluster)
+	if err != nil {
+		return err
+	}
+	err = forEachPrimary(ctx, cluster, func(primary *redis.Client) error { return r.scanServer(ctx, primary, skipped, visit) })
+	if err != nil {
+		return err
+	}
+	after, err := readSlots(ctx, cluster)
+	if err == nil && !maps.Equal(before, after) {
+		return errResharding
+	}
+	return err
+}
+
+// ownSlots matches a server's own line of CLUSTER NODES, and captures its slots.
+var ownSlots = regexp.MustCompile(`myself.* connected(.*)`)
+
+// readSlots returns the slots of each primary by its address, or errResharding if one is being migrated.
+func readSlots(ctx context.Context, cluster *redis.ClusterClient) (map[string]string, error) {
+	slots := make(map[string]string)
+	err := forEachPrimary(ctx, cluster, func(primary *redis.Client) error {
+		address := primary.Options().Addr
+		nodes, err := primary.ClusterNodes(ctx).Result()
+		if err != nil {
+			return fmt.Errorf("read the slots of %s: %w", address, err)
+		}
+		if match := ownSlots.FindStringSubmatch(nodes); match != nil {
+			slots[address] = match[1]
+		}
+		if isMigrating := strings.Contains(slots[address], "["); isMigrating {
+			return errResharding
+		}
+		return nil
+	})
+	return slots, err
+}
+
+// forEachPrimary is like ForEachMaster, but does not call visit concurrently.
+func forEachPrimary(ctx context.Context, cluster *redis.ClusterClient, visit func(*redis.Client) error) error {
+	var mu sync.Mutex
+	return cluster.ForEachMaster(ctx, func(_ context.Context, primary *redis.Client) error {
 		mu.Lock()
 		defer mu.Unlock()
-		return r.scanServer(ctx, primary, skipped, visit)
+		return visit(primary)
 	})
 }
 

@@ -84,13 +84,11 @@ func TestImport_WaitsForHostWhoseImportIsRestarted(t *testing.T) {
 	requireSuccess(t, second.importer, "PHP has switched")
 }
 
-func TestImport_DoesNotWaitForRemovedHost(t *testing.T) {
+func TestImport_DoesNotWaitForOtherNamespace(t *testing.T) {
 	cluster := startCluster(t)
 	address, setCounter := startRedisWithCounters(t)
 	setCounter(1, 1)
-	removed := startWebHost(t, cluster, address)
-	removed.importer.Kill()
-	removed.MustCall("lock.force_release", "bucket", "coatcheck:import:source", "name", harness.WorkerName(t)+":")
+	startWebHost(t, cluster, "--prefix", "abandoned", address).importer.Kill()
 	host := startWebHost(t, cluster, address)
 	host.sendFirstRequest(t, 1)(2)
 	requireSuccess(t, host.importer, "PHP has switched")

@@ -84,6 +84,23 @@ func TestImport_TellsCommandsApartByTheirArguments(t *testing.T) {
 	}
 }
 
+// Without strict mode, a visitor chooses the ID in the table.
+func TestImport_CountsIDWithSeparatorAsInvalid(t *testing.T) {
+	t.Parallel()
+	rows := filepath.Join(harness.NewDir(t), "rows")
+	writeRows(t, rows, "a|"+strings.ReplaceAll(formatRow(1), "\t", "|"), formatRow(2))
+	importer := startCLI(t, harness.StartDaemon(t, ""), "import", "--once", "--force", "--", "cat", rows)
+	requireSuccess(t, importer, "1 copied\n  1 LOST")
+}
+
+func TestImport_RejectsRedisReplica(t *testing.T) {
+	t.Parallel()
+	source, address := startRedis(t)
+	harness.Must(t, source.Set(t.Context(), "SHOP:"+sessionID(1), "n|i:1;", time.Hour).Err())
+	harness.Must(t, source.Do(t.Context(), "REPLICAOF", "127.0.0.1", "1").Err())
+	requireFailure(t, startCLI(t, harness.StartDaemon(t, ""), "import", "--once", address), "is a replica")
+}
+
 func TestImport_SurvivesFailedPassButReportsFailedFinalPass(t *testing.T) {
 	cluster := startCluster(t)
 	rows := filepath.Join(harness.NewDir(t), "rows")
@@ -95,11 +112,10 @@ func TestImport_SurvivesFailedPassButReportsFailedFinalPass(t *testing.T) {
 	requireIncompleteCutover(t, host.importer, "line 1: the command failed")
 }
 
-// startRedisCluster starts two primaries, and returns the address of one.
-func startRedisCluster(t *testing.T) string {
+// startRedisCluster starts two primaries, and returns the address of the first.
+func startRedisCluster(t *testing.T) (seed string, nodes []*harness.Redis) {
 	const port, slotsPerNode = "7379", 8192
 	network := fmt.Sprintf("127.191.%d.", os.Getpid()%256)
-	var nodes []*harness.Redis
 	for n := range 2 {
 		host := fmt.Sprint(network, n+1)
 		node := harness.DialRedis(t, harness.StartRedis(t, "--cluster-enabled", "yes", "--bind", host, "--port", port,
@@ -114,14 +130,14 @@ func startRedisCluster(t *testing.T) string {
 			return strings.Contains(info, "cluster_state:ok"), info
 		})
 	}
-	return network + "1:" + port
+	return network + "1:" + port, nodes
 }
 
 func TestImportExport_RedisCluster(t *testing.T) {
 	check.Slow(t)
 	t.Parallel()
 	const sessions, keyPrefix = 20, "PHPREDIS_CLUSTER_SESSION:"
-	seed := startRedisCluster(t)
+	seed, nodes := startRedisCluster(t)
 	phpredis := harness.StartPool(t, harness.NewDir(t), harness.PoolConfig{Extensions: true, Workers: 1, Ini: []string{
 		"session.save_handler=rediscluster", `session.save_path="seed[]=` + seed + `"`,
 		"auto_prepend_file=" + harness.Scripts + "/prepend.php",
@@ -143,4 +159,7 @@ func TestImportExport_RedisCluster(t *testing.T) {
 	expectCounters(url, 1, 2)
 	requireSuccess(t, startCLI(t, d, "export", address), "19 copied")
 	expectCounters(phpredis.Web.URL, 1, 3)
+
+	nodes[0].Do("CLUSTER", "SETSLOT", "0", "MIGRATING", nodes[1].Do("CLUSTER", "MYID").Text)
+	requireFailure(t, startCLI(t, d, "import", "--once", address), "resharding")
 }

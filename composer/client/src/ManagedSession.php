@@ -177,12 +177,14 @@ final class ManagedSession
     /**
      * Reads the session without the lock, but retains the fencing token of the earlier read.
      *
+     * @param string $locking SessionOptions::MERGE or UNLOCKED
+     *
      * @throws CoatcheckException see open()
      */
-    public function rereadUnlocked(): SessionOpenResult
+    public function rereadUnlocked(string $locking): SessionOpenResult
     {
         $fencingToken = $this->fencingToken;
-        $opened = $this->open(SessionOptions::MERGE);
+        $opened = $this->open($locking);
         $this->fencingToken = $fencingToken;
         return $opened;
     }

@@ -42,12 +42,10 @@ final class SessionHistory
     public function read(ManagedSession $session): SessionOpenResult
     {
         try {
-            if ($this->options->locking === SessionOptions::UNLOCKED) {
-                return $session->open();
-            }
+            $locking = $this->options->locking === SessionOptions::UNLOCKED ? SessionOptions::UNLOCKED : SessionOptions::MERGE;
             // The next write may come from a connection that read the session before a logout.
             $mayHaveReadBefore = $session->hasBase() || $this->hasForgotten;
-            $opened = $mayHaveReadBefore ? $session->rereadUnlocked() : $session->open(SessionOptions::MERGE);
+            $opened = $mayHaveReadBefore ? $session->rereadUnlocked($locking) : $session->open($locking);
             if (!$opened->isFound) {
                 $session->discardFencingToken();
             }

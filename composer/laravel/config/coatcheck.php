@@ -29,11 +29,10 @@ return [
         'label_key' => null,
 
         // How concurrent requests to one session are handled:
+        // - false or null: no locking, as with Laravel's own drivers; the last write wins.
         // - true: each request locks the session until it is saved.
         // - "merge": no locking; concurrent changes outside merge_keys conflict.
-        // - false: no locking; the last write wins.
-        // - null: use coatcheck.session_locking, which defaults to true.
-        'locking' => null,
+        'locking' => env('COATCHECK_SESSION_LOCKING', false),
 
         // Request::is() patterns that use merge mode regardless of "locking". For a single route,
         // call ->mergeSession().

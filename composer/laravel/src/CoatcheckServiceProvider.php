@@ -147,6 +147,8 @@ final class CoatcheckServiceProvider extends ServiceProvider
         $config = $app->make('config');
         $settings = $config->get('coatcheck.session', []);
         $settings['prefix'] = blank($settings['prefix'] ?? null) ? DefaultPrefix::derive($config) : $settings['prefix'];
+        // Never null, which would select php.ini's mode: Laravel's own drivers do not lock.
+        $settings['locking'] = blank($settings['locking'] ?? null) ? false : $settings['locking'];
         $settings['ttl'] = max(1, 60 * $config->get('session.lifetime', 120));
         $settings['label_key'] = $labeler->keyPath();
         $settings['merge_keys'] = SessionOptions::joinMergeKeys(Payload::BOOKKEEPING_KEYS, $settings['merge_keys'] ?? []);

@@ -148,8 +148,11 @@ final class ConcurrentWriteTest extends DifferentialTestCase
         self::assertSame([], $this->log->lines, 'a wait would have timed out');
     }
 
-    public function testLateWriteDoesNotUndoLogoutAlthoughTheIdIsInUseAgain(): void
+    /** @dataProvider provideLockingModes */
+    #[DataProvider('provideLockingModes')]
+    public function testLateWriteDoesNotUndoLogoutAlthoughTheIdIsInUseAgain(?bool $locking): void
     {
+        $this->locking = $locking;
         $action = $this->begin(static fn (Store $session) => $session->save(), static fn (Store $session) => $session->put('user', 1));
         $this->request(static fn (Store $session) => $session->invalidate());
         $this->show();
@@ -158,8 +161,11 @@ final class ConcurrentWriteTest extends DifferentialTestCase
         self::assertStringContainsString('"reason":"destroyed"', $this->log->lines[0]);
     }
 
-    public function testStartingAgainDoesNotUndoLogoutAlthoughTheIdIsInUseAgain(): void
+    /** @dataProvider provideLockingModes */
+    #[DataProvider('provideLockingModes')]
+    public function testStartingAgainDoesNotUndoLogoutAlthoughTheIdIsInUseAgain(?bool $locking): void
     {
+        $this->locking = $locking;
         $this->request(function (Store $stream): void {
             $stream->put('user', 1);
             $stream->save();
@@ -173,8 +179,11 @@ final class ConcurrentWriteTest extends DifferentialTestCase
         self::assertStringContainsString('"reason":"destroyed"', $this->log->lines[0]);
     }
 
-    public function testStartingAgainAfterAWorkersRequestDoesNotUndoLogout(): void
+    /** @dataProvider provideLockingModes */
+    #[DataProvider('provideLockingModes')]
+    public function testStartingAgainAfterAWorkersRequestDoesNotUndoLogout(?bool $locking): void
     {
+        $this->locking = $locking;
         $worker = $this->createNextHost();
         self::serveUnblocked($worker, $this->id, static fn (Store $session) => $session->put('user', 1));
         $this->request(static fn (Store $session) => $session->invalidate());
@@ -185,8 +194,11 @@ final class ConcurrentWriteTest extends DifferentialTestCase
         self::assertSame([], $this->show('user'));
     }
 
-    public function testStartingARegeneratedSessionAgainDoesNotUndoLogout(): void
+    /** @dataProvider provideLockingModes */
+    #[DataProvider('provideLockingModes')]
+    public function testStartingARegeneratedSessionAgainDoesNotUndoLogout(?bool $locking): void
     {
+        $this->locking = $locking;
         $worker = $this->createNextHost();
         self::serveUnblocked($worker, $this->id, function (Store $stream): void {
             $stream->put('user', 1);
@@ -200,8 +212,11 @@ final class ConcurrentWriteTest extends DifferentialTestCase
         self::assertSame(['cart' => 1], $this->show('cart', 'user'));
     }
 
-    public function testStartingARegeneratedSessionAfterAWorkersRequestDoesNotUndoLogout(): void
+    /** @dataProvider provideLockingModes */
+    #[DataProvider('provideLockingModes')]
+    public function testStartingARegeneratedSessionAfterAWorkersRequestDoesNotUndoLogout(?bool $locking): void
     {
+        $this->locking = $locking;
         $worker = $this->createNextHost();
         self::serveUnblocked($worker, $this->id, static function (Store $session): void {
             $session->put('user', 1);
@@ -216,8 +231,11 @@ final class ConcurrentWriteTest extends DifferentialTestCase
         self::assertSame([], $this->show('user'));
     }
 
-    public function testRegeneratedSessionCanBeStartedAgain(): void
+    /** @dataProvider provideLockingModes */
+    #[DataProvider('provideLockingModes')]
+    public function testRegeneratedSessionCanBeStartedAgain(?bool $locking): void
     {
+        $this->locking = $locking;
         $this->assertOnBothDrivers(['last_seen' => 1, 'order' => 7], function (): array {
             $this->request(function (Store $stream): void {
                 $stream->regenerate();
@@ -231,8 +249,11 @@ final class ConcurrentWriteTest extends DifferentialTestCase
         });
     }
 
-    public function testWritingNothingToAnUnreadSessionLogsItsVisitorOut(): void
+    /** @dataProvider provideLockingModes */
+    #[DataProvider('provideLockingModes')]
+    public function testWritingNothingToAnUnreadSessionLogsItsVisitorOut(?bool $locking): void
     {
+        $this->locking = $locking;
         foreach (['', serialize([])] as $data) {
             $this->assertOnBothDrivers([], function () use ($data): array {
                 $this->request(static fn (Store $session) => $session->put('user', 1));
@@ -337,8 +358,11 @@ final class ConcurrentWriteTest extends DifferentialTestCase
         }
     }
 
-    public function testWorkerStartsAnExpiredSessionAfresh(): void
+    /** @dataProvider provideLockingModes */
+    #[DataProvider('provideLockingModes')]
+    public function testWorkerStartsAnExpiredSessionAfresh(?bool $locking): void
     {
+        $this->locking = $locking;
         $this->assertOnBothDrivers([1, 1, 2, 3], function (): array {
             $worker = $this->createNextHost();
             $count = fn () => $this->command(static fn (Store $session) => $session->increment('n'), $worker);
@@ -353,8 +377,11 @@ final class ConcurrentWriteTest extends DifferentialTestCase
         });
     }
 
-    public function testWorkerWritesASessionThatHasReusedADestroyedId(): void
+    /** @dataProvider provideLockingModes */
+    #[DataProvider('provideLockingModes')]
+    public function testWorkerWritesASessionThatHasReusedADestroyedId(?bool $locking): void
     {
+        $this->locking = $locking;
         $this->assertOnBothDrivers(['n' => 2], function (): array {
             $this->show();
             $this->request(static fn (Store $session) => $session->invalidate());

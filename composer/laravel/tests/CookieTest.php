@@ -91,7 +91,9 @@ final class CookieTest extends LaravelTestCase
 
     public function testRequestWithoutLockDoesNotRestoreDestroyedId(): void
     {
-        $modes = ['early save' => [], 'merge' => ['locking' => 'merge'], 'read-only' => ['read_only' => ['*']]];
+        $modes = [
+            'default' => ['locking' => null], 'early save' => [], 'merge' => ['locking' => 'merge'], 'read-only' => ['read_only' => ['*']],
+        ];
         foreach ($modes as $mode => $settings) {
             $rotateConcurrently = function (Store $session): void {
                 $session->save();

@@ -259,8 +259,11 @@ final class DifferentialTest extends DifferentialTestCase
         }
     }
 
-    public function testParallelRequestsLoseNoUpdates(): void
+    /** @dataProvider provideLockingModes */
+    #[DataProvider('provideLockingModes')]
+    public function testParallelRequestsLoseNoUpdates(?bool $locking): void
     {
+        $this->locking = $locking;
         $id = bin2hex(random_bytes(20));
         $this->assertSameAsRedis(function (Application $app) use ($id): array {
             $driver = $app->make('config')->get('cache.default');
@@ -290,8 +293,11 @@ final class DifferentialTest extends DifferentialTestCase
         });
     }
 
-    public function testSessionLifecycle(): void
+    /** @dataProvider provideLockingModes */
+    #[DataProvider('provideLockingModes')]
+    public function testSessionLifecycle(?bool $locking): void
     {
+        $this->locking = $locking;
         $this->assertSameAsRedis(static function (Application $app, Application $other): array {
             $actions = [
                 static fn (Store $session) => $session->put('cart', ["\0\xff", 1.5, null]),
@@ -466,8 +472,11 @@ final class DifferentialTest extends DifferentialTestCase
         }
     }
 
-    public function testServerDoesNotRetainEverySessionThatItReads(): void
+    /** @dataProvider provideLockingModes */
+    #[DataProvider('provideLockingModes')]
+    public function testServerDoesNotRetainEverySessionThatItReads(?bool $locking): void
     {
+        $this->locking = $locking;
         foreach (['redis', 'coatcheck'] as $driver) {
             $web = $this->createUnblockedHost($driver, 0);
             $server = $this->createUnblockedHost($driver, 1)->make('session')->driver()->getHandler();

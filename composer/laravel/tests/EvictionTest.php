@@ -4,9 +4,14 @@ declare(strict_types=1);
 
 namespace Coatcheck\Laravel\Tests;
 
+use Coatcheck\Client\ClientInterface;
 use Coatcheck\Client\Tests\Support\Daemon;
 use Coatcheck\Laravel\Tests\Support\LaravelTestCase;
+use Illuminate\Auth\GenericUser;
 use Illuminate\Cache\RateLimiter;
+use Illuminate\Foundation\Application;
+use Illuminate\Session\Store;
+use PHPUnit\Framework\Attributes\DataProvider;
 
 final class EvictionTest extends LaravelTestCase
 {
@@ -39,6 +44,29 @@ final class EvictionTest extends LaravelTestCase
 
         self::assertSame([], array_filter($cache->many(['put', 'forever', 'many', 'illuminate:cache:flexible:created:key'])));
         self::assertSame([], $this->store()->tagIds->scan('tag:overflow0-tag')[1], 'unused tag IDs must not accumulate');
+    }
+
+    /** @dataProvider provideLockingModes */
+    #[DataProvider('provideLockingModes')]
+    public function testLoginSurvivesFloodsDuringItsRequest(?bool $locking): void
+    {
+        $this->locking = $locking;
+        $config = ['coatcheck.dsn' => $this->daemon->socket];
+        $logIn = static fn (Store $session, Application $app) => $app->make('auth')->login(new GenericUser(['id' => 7]));
+        $id = $this->visit(null, $logIn, $config)['laravel_session'];
+        $this->visit($id, function (Store $session): void {
+            $bots = $this->app->make(ClientInterface::class);
+            $this->daemon->overflow(function (string $key, string $value) use ($bots): bool {
+                $bots->commitSession($key, 0, $value, 600, prefix: $this->prefix);
+                return $this->cache()->forever($key, $value);
+            });
+            $session->put('cart', 1);
+        }, $config);
+
+        $this->visit($id, static fn (Store $session) => self::assertSame(1, $session->get('cart')), $config);
+        $this->visit(null, $logIn, $config);
+        self::assertCount(2, $this->handler($config)->userSessions(7)->list());
+        self::assertSame([], $this->log->lines);
     }
 
     public function testStateSurvives(): void

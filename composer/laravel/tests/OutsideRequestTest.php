@@ -46,8 +46,11 @@ final class OutsideRequestTest extends LaravelTestCase
         self::assertSame(['n' => 2, 'online' => true], $this->startSession($this->createConsoleApplication())->only(['n', 'online']));
     }
 
-    public function testWriteDoesNotUndoLogout(): void
+    /** @dataProvider provideLockingModes */
+    #[DataProvider('provideLockingModes')]
+    public function testWriteDoesNotUndoLogout(?bool $locking): void
     {
+        $this->locking = $locking;
         $session = $this->startSession($this->createConsoleApplication());
         self::assertFalse($this->isLocked());
         $this->visit($this->id, static fn (Store $session) => $session->invalidate());
@@ -56,16 +59,21 @@ final class OutsideRequestTest extends LaravelTestCase
         self::assertFalse($this->client()->sessionExists($this->id, $this->prefix));
     }
 
-    /** @return array<string, array{bool, bool}> */
-    public static function provideSecondReads(): array
+    /** @return iterable<string, array{?bool, bool, bool}> */
+    public static function provideSecondReads(): iterable
     {
-        return ['missing' => [false, false], 'ID in use again' => [true, false], 'forgotten' => [false, true]];
+        foreach (self::provideLockingModes() as $mode => [$locking]) {
+            yield "$mode, missing" => [$locking, false, false];
+            yield "$mode, ID in use again" => [$locking, true, false];
+            yield "$mode, forgotten" => [$locking, false, true];
+        }
     }
 
     /** @dataProvider provideSecondReads */
     #[DataProvider('provideSecondReads')]
-    public function testSecondReadDoesNotLetAnOlderStoreUndoLogout(bool $isIdReused, bool $isForgotten): void
+    public function testSecondReadDoesNotLetAnOlderStoreUndoLogout(?bool $locking, bool $isIdReused, bool $isForgotten): void
     {
+        $this->locking = $locking;
         $app = $this->createConsoleApplication();
         $older = clone $this->startSession($app);
         if ($isForgotten) {
@@ -82,8 +90,11 @@ final class OutsideRequestTest extends LaravelTestCase
         self::assertStringContainsString('"reason":"destroyed"', $this->log->lines[0]);
     }
 
-    public function testSecondReadInARequestDoesNotUndoLogout(): void
+    /** @dataProvider provideLockingModes */
+    #[DataProvider('provideLockingModes')]
+    public function testSecondReadInARequestDoesNotUndoLogout(?bool $locking): void
     {
+        $this->locking = $locking;
         $this->visit($this->id, function (Store $session): void {
             $session->save();
             $this->visit($this->id, static fn (Store $other) => $other->invalidate());
@@ -92,8 +103,11 @@ final class OutsideRequestTest extends LaravelTestCase
         self::assertFalse($this->client()->sessionExists($this->id, $this->prefix));
     }
 
-    public function testWriteFollowsTheLatestRead(): void
+    /** @dataProvider provideLockingModes */
+    #[DataProvider('provideLockingModes')]
+    public function testWriteFollowsTheLatestRead(?bool $locking): void
     {
+        $this->locking = $locking;
         $app = $this->createConsoleApplication();
         $this->startSession($app);
         $this->visit($this->id, static fn (Store $session) => $session->put('n', 2));
@@ -119,6 +133,16 @@ final class OutsideRequestTest extends LaravelTestCase
         $session->start();
         $session->save();
         self::assertTrue($this->client()->sessionExists($session->getId(), $this->prefix), 'new ID');
+    }
+
+    public function testWriteToForgottenSessionIsStoredByDefault(): void
+    {
+        $this->locking = null;
+        $session = $this->startSession($this->createConsoleApplication());
+        $this->readManySessions($session->getHandler());
+        $session->put('n', 2);
+        $session->save();
+        self::assertSame(2, $this->startSession($this->createConsoleApplication())->get('n'));
     }
 
     public function testReadOnlyHomePageDoesNotDiscardTheWritesOfCommands(): void

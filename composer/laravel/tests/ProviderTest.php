@@ -120,6 +120,18 @@ final class ProviderTest extends LaravelTestCase
         self::assertArrayHasKey('uptime_ms', json_decode($json, true));
     }
 
+    public function testStatusShowsLockingMode(): void
+    {
+        $modes = [
+            [[], 'off'], [['locking' => null], 'off'], [['locking' => ''], 'off'], [['locking' => true], 'on'], [['locking' => 'merge'], 'merge'],
+        ];
+        foreach ($modes as [$published, $mode]) {
+            $this->app = $this->createApplication();
+            $this->app->make('config')->set('coatcheck.session', $published);
+            self::assertMatchesRegularExpression("/\| session_locking +\| $mode /", $this->artisan('coatcheck:status')[1]);
+        }
+    }
+
     public function testStatusWarnsAboutOtherDrivers(): void
     {
         self::assertStringNotContainsString('The default', $this->artisan('coatcheck:status')[1]);

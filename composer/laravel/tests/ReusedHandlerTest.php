@@ -20,8 +20,12 @@ final class ReusedHandlerTest extends LaravelTestCase
 {
     private const VISITORS = ['alice', 'bob', 'mallory'];
 
-    public function testOctaneKeepsAlternatingVisitorsApart(): void
+    /** @dataProvider provideLockingModes */
+    #[DataProvider('provideLockingModes')]
+    public function testOctaneKeepsAlternatingVisitorsApart(?bool $locking): void
     {
+        $this->locking = $locking;
+        $this->app = $this->createApplication();
         $site = new Site($this->app);
         $ids = ['alice' => null, 'mallory' => null];
         for ($visits = 0; $visits < 300; $visits++) {

@@ -13,6 +13,7 @@ use Coatcheck\Client\Tests\Support\SessionHandlerContract;
 use Coatcheck\Client\Tests\Support\Thrown;
 use Coatcheck\Laravel\Session\CoatcheckSessionHandler;
 use Coatcheck\Laravel\Session\CurrentRequest;
+use PHPUnit\Framework\Attributes\TestWith;
 
 /**
  * Tests the session handler in isolation from Laravel's middleware.
@@ -123,9 +124,16 @@ final class SessionHandlerTest extends SessionHandlerContract
         self::assertFalse(self::client()->sessionExists($this->id));
     }
 
-    public function testWriteDoesNotResurrectDestroyedSession(): void
+    /**
+     * @testWith [false]
+     *           [true]
+     */
+    #[TestWith([false])]
+    #[TestWith([true])]
+    public function testWriteDoesNotResurrectDestroyedSession(bool $locking): void
     {
-        $handler = $this->createLockHolder();
+        $handler = $this->createHandlerWith(self::client(), ['locking' => $locking]);
+        $handler->read($this->id);
         $handler->write($this->id, 'logged in');
         $handler->endRequest();
         self::client()->destroySession($this->id);

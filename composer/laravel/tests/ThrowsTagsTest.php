@@ -18,7 +18,7 @@ final class ThrowsTagsTest extends TestCase
         'CoatcheckLock' => ['__construct', 'redactName'],
         'CoatcheckServiceProvider' => ['register', 'boot'],
         'CoatcheckSessionHandler' => [
-            '__construct', 'open', 'close', 'create_sid', 'prefix', 'lastError', 'removeStaleCookies', 'gc',
+            '__construct', 'open', 'close', 'create_sid', 'prefix', 'lockingMode', 'lastError', 'removeStaleCookies', 'gc',
             'setExists', 'endRequest', '__destruct',
         ],
         'CoatcheckStore' => [

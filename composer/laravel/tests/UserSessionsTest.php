@@ -24,7 +24,7 @@ use PHPUnit\Framework\Attributes\DataProvider;
 /**
  * Tests session labels with Laravel's guards.
  */
-final class UserSessionsTest extends LaravelTestCase
+class UserSessionsTest extends LaravelTestCase
 {
     /** @return iterable<string, array{array<string, mixed>}> */
     public static function provideFormats(): iterable

@@ -52,10 +52,15 @@ type deploymentConfig struct {
 	handler handler
 	agents  bool // use two agents of a cluster instead of a standalone daemon
 	server  *server
+	// unlocked leaves Laravel's package in its default mode. The other handlers lock by default.
+	unlocked bool
 }
 
 func (c deploymentConfig) String() string {
 	name := string(c.app) + "/" + string(c.handler)
+	if c.unlocked {
+		name += "+unlocked"
+	}
 	if c.agents {
 		name += "+agents"
 	}
@@ -68,7 +73,7 @@ func (c deploymentConfig) String() string {
 // isQuick reports whether the quick tier includes the deployment: each of coatcheck's handlers once.
 // The controls only confirm the expected outcomes.
 func (c deploymentConfig) isQuick() bool {
-	return !c.handler.isControl() && !c.agents && c.server == phpFPM && c.app != strictPHP
+	return !c.handler.isControl() && !c.agents && c.server == phpFPM && c.app != strictPHP && !c.unlocked
 }
 
 // listDeployments returns every combination of application, handler, topology and server.
@@ -87,6 +92,17 @@ func listDeployments() (configs []deploymentConfig) {
 					configs = append(configs, deploymentConfig{app: app, handler: h, agents: agents, server: srv})
 				}
 			}
+		}
+	}
+	return configs
+}
+
+// listUnlockedDeployments returns the deployments of Laravel's package, in its default mode.
+func listUnlockedDeployments() (configs []deploymentConfig) {
+	for _, cfg := range listDeployments() {
+		if cfg.app == laravel && cfg.handler == packageHandler {
+			cfg.unlocked = true
+			configs = append(configs, cfg)
 		}
 	}
 	return configs
@@ -119,6 +135,9 @@ func startDeployment(t *testing.T, cfg deploymentConfig, cluster *harness.Cluste
 			"SESSION_DRIVER": string(cfg.handler), "SHOP_SESSIONS": string(cfg.handler),
 			"COATCHECK_SESSION_PREFIX": "shop",
 		},
+	}
+	if cfg.unlocked {
+		template.env["SHOP_LOCKING"] = "default"
 	}
 	if cfg.handler == redisHandler {
 		template.env["REDIS_SOCKET"] = redisSocket

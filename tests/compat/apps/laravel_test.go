@@ -9,9 +9,27 @@ import (
 	"github.com/coatcheck/coatcheck/tools/dev/check"
 )
 
+// forEachLaravelMode runs test with and without session locking, in a pool of one worker.
+func forEachLaravelMode(t *testing.T, test func(t *testing.T, s *site)) {
+	t.Parallel()
+	for _, mode := range []string{"default", "on"} {
+		t.Run(mode, func(t *testing.T) {
+			if mode != "default" {
+				check.Slow(t)
+			}
+			forEachTransport(t, siteConfig{app: "laravel", workers: 1, env: map[string]string{"SHOP_LOCKING": mode}}, test)
+		})
+	}
+}
+
+func TestLaravel_SessionLifecycleInDefaultMode(t *testing.T) {
+	check.Slow(t)
+	forEachTransport(t, siteConfig{app: "laravel", workers: 1, env: map[string]string{"SHOP_LOCKING": "default"}}, checkSessionLifecycle)
+}
+
 func TestLaravel_RootCommandEndsSessionsOfUser(t *testing.T) {
 	check.RequireRoot(t, "run Artisan as another user than the pool")
-	forEachTransport(t, siteConfig{app: "laravel", workers: 1}, func(t *testing.T, s *site) {
+	forEachLaravelMode(t, func(t *testing.T, s *site) {
 		signIn := func(user string) *browser {
 			b := s.newBrowser()
 			b.expectBody("/count", "1")
@@ -33,7 +51,7 @@ func TestLaravel_RootCommandEndsSessionsOfUser(t *testing.T) {
 
 // The pool has one worker, so each request waits for the callback of the previous one.
 func TestLaravel_TerminatingCallbackDoesNotUndoLogout(t *testing.T) {
-	forEachTransport(t, siteConfig{app: "laravel", workers: 1}, func(t *testing.T, s *site) {
+	forEachLaravelMode(t, func(t *testing.T, s *site) {
 		b := s.newBrowser()
 		b.expectBody("/sign-in?user=7", "signed in")
 		b.expectBody("/count-after-response", "deferred")

@@ -195,8 +195,8 @@ func TestMigrationGuide_TwoHostsLoseNothing(t *testing.T) {
 		app, client, locking string
 		extension            bool
 	}{
-		{app: "laravel", client: "redis", locking: "on"},
-		{app: "laravel", client: "mariadb", locking: "off", extension: true},
+		{app: "laravel", client: "redis", locking: "default"},
+		{app: "laravel", client: "mariadb", locking: "default", extension: true},
 		{app: "symfony", client: "redis", locking: "on", extension: true},
 		{app: "symfony", client: "mariadb", locking: "off"},
 	} {

@@ -26,12 +26,14 @@ type scenario struct {
 	// The controls that do not lock can end differently, by losing the changes of one request.
 	laravelDrivers string // Laravel's file and Redis drivers
 	symfonyRedis   string
+	// needsLock means that Laravel's package, too, ends as laravelDrivers unless it locks.
+	needsLock bool
 }
 
 func (s scenario) expectedOutcome(cfg deploymentConfig) string {
 	want := cmp.Or(s.wantIn[cfg.app], s.want)
 	switch {
-	case cfg.app == laravel && cfg.handler.isControl():
+	case cfg.app == laravel && cfg.handler.isControl(), cfg.unlocked && s.needsLock:
 		return cmp.Or(s.laravelDrivers, want)
 	case cfg.app == symfony && cfg.handler == redisHandler:
 		return cmp.Or(s.symfonyRedis, want)
@@ -107,7 +109,7 @@ var scenarios = []scenario{
 	{name: "poll during login", script: overlap("login", "poll"), orders: onlyReversed, want: loggedIn},
 	{
 		name: "poll during login-keep", script: overlap("login-keep", "poll"), orders: onlyInOrder,
-		want: loggedIn, laravelDrivers: notLoggedIn,
+		want: loggedIn, laravelDrivers: notLoggedIn, needsLock: true,
 	},
 	{name: "poll during login-keep", script: overlap("login-keep", "poll"), orders: onlyReversed, want: loggedIn},
 	{name: "poll during rotate", script: overlap("rotate", "poll"), orders: eitherOrder, want: loggedIn},
@@ -141,7 +143,7 @@ var scenarios = []scenario{
 	// A write that waits.
 	{
 		name: "write during write", script: overlap("add pen", "add ink"), orders: eitherOrder,
-		want: "alice [book pen ink]", laravelDrivers: "alice [book ink]", symfonyRedis: "alice [book ink]",
+		want: "alice [book pen ink]", laravelDrivers: "alice [book ink]", symfonyRedis: "alice [book ink]", needsLock: true,
 	},
 	{
 		name: "write during login", script: overlap("login", "add pen"), orders: onlyInOrder,
@@ -160,7 +162,7 @@ var scenarios = []scenario{
 	// A login or logout that waits.
 	{
 		name: "login during write", script: overlap("add pen", "login"), orders: onlyInOrder,
-		want: "alice [book pen]", laravelDrivers: loggedIn, symfonyRedis: loggedIn,
+		want: "alice [book pen]", laravelDrivers: loggedIn, symfonyRedis: loggedIn, needsLock: true,
 	},
 	{
 		// Laravel repeats the old cookie, and the poll has ended before the ID changes.
@@ -186,15 +188,15 @@ var scenarios = []scenario{
 	// Waiters take the lock in turn and see each other's writes.
 	{
 		name: "voucher during poll", script: spendVoucher("poll"),
-		want: spentOnce, laravelDrivers: spentByAll, symfonyRedis: spentByAll,
+		want: spentOnce, laravelDrivers: spentByAll, symfonyRedis: spentByAll, needsLock: true,
 	},
 	{
 		name: "voucher during rotate", script: spendVoucher("rotate"),
-		want: spentOnce, laravelDrivers: spentByAll, symfonyRedis: spentByAll,
+		want: spentOnce, laravelDrivers: spentByAll, symfonyRedis: spentByAll, needsLock: true,
 	},
 	{
 		name: "voucher during rotate-keep", script: spendVoucher("rotate-keep"),
-		want: spentOnce, laravelDrivers: spentByAll, symfonyRedis: spentByAll,
+		want: spentOnce, laravelDrivers: spentByAll, symfonyRedis: spentByAll, needsLock: true,
 	},
 }
 
@@ -215,7 +217,7 @@ func TestOutcomes_MatchControls(t *testing.T) {
 		redisSocket = harness.StartRedis(t)
 		harness.Must(t, os.Chmod(redisSocket, 0o777))
 	}
-	for _, cfg := range listDeployments() {
+	for _, cfg := range append(listDeployments(), listUnlockedDeployments()...) {
 		t.Run(cfg.String(), func(t *testing.T) {
 			if !cfg.isQuick() {
 				check.Slow(t)

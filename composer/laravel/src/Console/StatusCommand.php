@@ -37,7 +37,9 @@ final class StatusCommand extends Command
         $store = $config->get('cache.default');
         $status['cache'] = $config->get("cache.stores.$store.driver", $store);
         $status['session'] = $config->get('session.driver');
-        $status['session_prefix'] = $this->laravel->make(CoatcheckSessionHandler::class)->prefix();
+        $sessions = $this->laravel->make(CoatcheckSessionHandler::class);
+        $status['session_prefix'] = $sessions->prefix();
+        $status['session_locking'] = $sessions->lockingMode();
         $this->table(['Name', 'Value'], array_map(
             static fn ($name, $value) => [$name, is_scalar($value) ? $value : json_encode($value)],
             array_keys($status),

@@ -22,7 +22,8 @@ use Psr\Log\LoggerInterface;
 use Symfony\Component\HttpFoundation\Response;
 
 /**
- * A session handler that serializes the requests of a session, using two round trips per request.
+ * A session handler that uses two round trips per request. By default it takes no lock, and the last
+ * request that changes the session wins. With locking, it serializes the requests of a session:
  *
  *     Laravel                 handler       effect
  *     session start           read          acquires the lock and loads the data
@@ -35,8 +36,8 @@ use Symfony\Component\HttpFoundation\Response;
  * - A failed read throws; it never yields an empty session.
  * - A write is rejected and logged if the session was destroyed or acquired by another request
  *   since it was read. The response is still sent.
- * - A late write, after an earlier save or outside an HTTP request, stores only the top-level keys
- *   that it has changed; see Payload::resolveConflict().
+ * - With locking, a late write, after an earlier save or outside an HTTP request, stores only the
+ *   top-level keys that it has changed; see Payload::resolveConflict().
  * - The lock is released as soon as the process exits.
  * - Data is tracked by ID and never moves between IDs, so a worker can reuse the handler.
  */
@@ -223,6 +224,12 @@ final class CoatcheckSessionHandler implements \SessionHandlerInterface, Existen
     public function prefix(): string
     {
         return $this->options->prefix;
+    }
+
+    /** Returns the configured locking mode, such as "off", "on" or "merge". A route can override it. */
+    public function lockingMode(): string
+    {
+        return $this->options->locking;
     }
 
     /** Returns why this request's session was not saved, such as "conflict", or null. */

@@ -59,7 +59,7 @@ abstract class DifferentialTestCase extends LaravelTestCase
             'database.redis' => ['default' => $connection, 'locks' => $connection + ['database' => 1]],
             'coatcheck.dsn' => $number === 0 ? Daemon::sharedSocket() : TestEnvironment::getOtherSocket(),
             'session.driver' => $driver,
-            'session.block' => $driver === 'redis',
+            'session.block' => $driver === 'redis' || !$this->locking,
         ]);
         $app->make('config')->set($overrides);
         $app->register(RedisServiceProvider::class);

@@ -30,6 +30,15 @@ abstract class LaravelTestCase extends TestCase
     protected MemoryLogger $log;
     protected string $prefix;
 
+    /** The value of coatcheck.session.locking. Tests opt in, unless they select the default with null. */
+    protected ?bool $locking = true;
+
+    /** @return array<string, array{?bool}> */
+    public static function provideLockingModes(): array
+    {
+        return ['default' => [null], 'locking' => [true]];
+    }
+
     protected function setUp(): void
     {
         $this->prefix = 'test-' . bin2hex(random_bytes(4)) . '-';
@@ -62,6 +71,9 @@ abstract class LaravelTestCase extends TestCase
             'session.secure' => false,
             'session.expire_on_close' => false,
         ]);
+        if (!$app->make('config')->has('coatcheck.session.locking')) {
+            $app->make('config')->set('coatcheck.session.locking', $this->locking);
+        }
         $app->instance('log', $this->log);
         $app->instance('files', new Filesystem());
         Facade::setFacadeApplication($app);

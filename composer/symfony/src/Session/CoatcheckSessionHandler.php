@@ -218,7 +218,7 @@ final class CoatcheckSessionHandler extends AbstractSessionHandler
         }
         if ($this->belongsToAnotherVisitor($sessionId)) {
             $this->lastError = null;
-            return $this->history->read($this->recallSession($sessionId))->data;
+            return $this->readWithoutLock($this->recallSession($sessionId))->data;
         }
         $prefetched = $this->session?->id === $sessionId ? $this->prefetched : null;
         $this->prefetched = null;
@@ -266,12 +266,25 @@ final class CoatcheckSessionHandler extends AbstractSessionHandler
             $this->close(); // releases an ID that strict mode rejected
             $this->session = $isOutsideRequest ? $this->recallSession($id) : $this->createSession($id);
         }
-        $opened = $isOutsideRequest ? $this->history->read($this->session) : $this->session->open($this->selectLockingMode());
+        $opened = $isOutsideRequest ? $this->readWithoutLock($this->session) : $this->session->open($this->selectLockingMode());
         if ($this->session->lacksLock()) {
             $this->logLockTimeout($id, $opened);
         }
         $this->lastError = null;
         return $opened;
+    }
+
+    /** If locking is off, a write after this read must win, even if the session was destroyed before. */
+    private function readWithoutLock(ManagedSession $session): SessionOpenResult
+    {
+        if ($this->options->locking !== SessionOptions::UNLOCKED) {
+            return $this->history->read($session);
+        }
+        try {
+            return $session->open();
+        } finally {
+            $this->history->remember($session);
+        }
     }
 
     private function isOutsideRequest(): bool

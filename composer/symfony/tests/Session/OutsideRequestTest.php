@@ -209,6 +209,11 @@ final class OutsideRequestTest extends TestCase
         $this->visit($this->createHandler(['locking' => false]), 'newer');
         self::assertTrue($server->write($this->id, 'last'));
         self::assertSame('last', $server->read($this->id));
+
+        $this->createHandler(['locking' => false])->destroy($this->id);
+        self::assertSame('', $server->read($this->id));
+        self::assertTrue($server->write($this->id, 'anew'));
+        self::assertSame('anew', $server->read($this->id));
     }
 
     public function testOnlyRequestsOfAWorkerLock(): void

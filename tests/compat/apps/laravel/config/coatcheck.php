@@ -6,7 +6,8 @@ return [
     'dsn' => getenv('COATCHECK_SOCKET'),
     'session' => [
         'prefix' => getenv('COATCHECK_SESSION_PREFIX') ?: null,
-        'locking' => getenv('SHOP_LOCKING') ?: null,
+        // The tests opt in to locking, unless they ask for the package's default.
+        'locking' => getenv('SHOP_LOCKING') === 'default' ? null : (getenv('SHOP_LOCKING') ?: true),
         'merge_keys' => ['cart.*'],
     ],
 ];

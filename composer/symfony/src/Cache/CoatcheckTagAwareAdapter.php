@@ -21,8 +21,9 @@ use Symfony\Component\Cache\PruneableInterface;
  * Item lifetimes are capped at $maxLifetime, so that versions can outlive their items and still
  * expire.
  *
- * The parent class is internal to Symfony and may change in a minor release, so composer.json
- * conflicts with versions of symfony/cache that are newer than the tested ones.
+ * The parent class is internal to Symfony, so composer.json conflicts with the next major version
+ * of symfony/cache. A tighter bound would also block applications that do not use this adapter,
+ * because FrameworkBundle requires that component.
  *
  * @psalm-suppress InternalClass, InternalMethod
  */

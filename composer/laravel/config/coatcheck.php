@@ -11,14 +11,18 @@ return [
     // to /run/coatcheck/coatcheck.sock.
     'dsn' => env('COATCHECK_DSN'),
 
+    // Separates the sessions, cache and locks of applications that share a daemon. Changing it logs
+    // everyone out and starts with an empty cache.
+    'prefix' => env('COATCHECK_PREFIX'),
+
     // Options for Coatcheck\Client\Client::connect(), such as ['timeout' => 2.0] (seconds).
     'options' => [],
 
     // Applies when SESSION_DRIVER=coatcheck. Set the session lifetime in config/session.php.
     'session' => [
 
-        // The session namespace. Null derives it from the Redis and cache prefixes, as the Redis
-        // driver does. Applications that share a daemon need different values.
+        // The whole session namespace. Null derives it from the prefix above and the Redis and cache
+        // prefixes. Applications with the same value share sessions, regardless of those.
         'prefix' => env('COATCHECK_SESSION_PREFIX'),
 
         // The guard whose user ID labels each session, so that a user's sessions can be listed and

@@ -9,7 +9,8 @@ use Illuminate\Support\ConfigurationUrlParser;
 
 /**
  * The key prefix and database of a Redis connection. Buckets and session namespaces are named after
- * them, so that applications that they kept apart on Redis stay apart.
+ * them, so that applications that they kept apart on Redis stay apart. COATCHECK_PREFIX comes first,
+ * and separates applications without renaming what they keep in Redis, such as queues.
  *
  * The server is left out, because the hosts of one application may know it by different addresses.
  *
@@ -39,10 +40,12 @@ final class RedisKeyspace
         $database = ($redis['client'] ?? null) === 'predis'
             ? $connection['database'] ?? $options['parameters']['database'] ?? 0
             : $options['database'] ?? $connection['database'] ?? 0;
-        return new self(implode(':', array_unique($prefixes)), (int) $database);
+        $application = $config->get('coatcheck.prefix');
+        $applicationPrefix = blank($application) ? '' : "$application:";
+        return new self($applicationPrefix . implode(':', array_unique($prefixes)), (int) $database);
     }
 
-    /** Returns the connection's prefix, the store's prefix, and "@DATABASE" unless it is 0. */
+    /** Returns the keyspace's prefix, the store's prefix, and "@DATABASE" unless it is 0. */
     public function qualifyPrefix(string $storePrefix): string
     {
         return $this->prefix . $storePrefix . ($this->database === 0 ? '' : "@$this->database");

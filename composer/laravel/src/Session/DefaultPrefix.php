@@ -15,7 +15,7 @@ use Illuminate\Contracts\Config\Repository as Config;
  */
 final class DefaultPrefix
 {
-    /** Returns "laravel:", the connection's prefix, the store's prefix, and "@DATABASE" unless it is 0. */
+    /** Returns "laravel:", the keyspace's prefix, the store's prefix, and "@DATABASE" unless it is 0. */
     public static function derive(Config $config): string
     {
         $store = $config->get('session.store') ?: 'redis';

@@ -29,9 +29,10 @@ func startOldStore(t *testing.T, app, client string) oldStore {
 	if client == "redis" {
 		socket := harness.StartRedis(t, "--unixsocketperm", "777")
 		query := map[string]string{"laravel": "?prefix=shop_database_shop:"}[app]
+		prefix := map[string]string{"laravel": "NAMESPACE", "symfony": "shop"}[app]
 		return oldStore{
 			env:           map[string]string{"SHOP_SESSIONS": "redis", "REDIS_SOCKET": socket},
-			importCommand: fmt.Sprintf("coatcheck import --format %s --prefix shop 'unix://%s%s'", app, socket, query),
+			importCommand: fmt.Sprintf("coatcheck import --format %s --prefix %s 'unix://%s%s'", app, prefix, socket, query),
 		}
 	}
 	check.RequireProgram(t, client)

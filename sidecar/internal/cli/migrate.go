@@ -106,7 +106,7 @@ Sessions in coatcheck belong to the user that runs PHP (--user), and a directory
 selects the same namespace as it does in session.save_path. If PHP uses another
 session.save_path with coatcheck, pass it as --save-path, even if it is empty.
 With --format laravel or symfony, --prefix is required, and is the package's
-session prefix.
+session prefix. In Laravel, php artisan coatcheck:status shows it.
 
 Pass the Redis password in REDISCLI_AUTH. A password in the address is rejected,
 because it is visible to other users in the process list.`
@@ -141,8 +141,8 @@ or |. --timeout limits the wait for each line.
 
 ` + addressHelp,
 		Example: "  coatcheck import --dry-run tcp://127.0.0.1:6379\n  coatcheck import tcp://127.0.0.1:6379\n" +
-			"  coatcheck import --format laravel --prefix shop /srv/shop/storage/framework/sessions\n" +
-			"  coatcheck import --format laravel --prefix shop -- mariadb shop -NBe 'select id, last_activity + 7200, payload from sessions'",
+			"  coatcheck import --format laravel --prefix NAMESPACE /srv/shop/storage/framework/sessions\n" +
+			"  coatcheck import --format laravel --prefix NAMESPACE -- mariadb shop -NBe 'select id, last_activity + 7200, payload from sessions'",
 		Args: cobra.MinimumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			ctx, stop := signal.NotifyContext(cmd.Context(), syscall.SIGINT, syscall.SIGTERM)

@@ -283,6 +283,8 @@ final class ManagedSession
      *
      * @param (\Closure(string): ?array{data: string, label: ?string})|null $resolve receives the data of
      *     a concurrent write. It returns what to store instead of $data, or null to let the daemon decide
+     * @param bool $isRewrite whether the request is known to have set a value again. If locking is off, even
+     *     unchanged data then replaces a concurrent write
      *
      * @throws CoatcheckException if the request fails
      */
@@ -292,8 +294,10 @@ final class ManagedSession
         bool $release = true,
         bool $isBookkeeping = false,
         ?\Closure $resolve = null,
+        bool $isRewrite = false,
     ): void {
-        $isTouch = $this->hasBase() && $this->isUnchanged($data);
+        $mustOverwrite = $isRewrite && $this->locking === SessionOptions::UNLOCKED;
+        $isTouch = $this->hasBase() && $this->isUnchanged($data) && !$mustOverwrite;
         $params = $this->commitParams($isTouch ? null : $data, $label, $release);
         if ($isTouch) {
             $onDemand = ['data' => $data];

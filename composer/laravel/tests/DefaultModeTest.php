@@ -55,19 +55,26 @@ final class DefaultModeTest extends DifferentialTestCase
     }
 
     /**
-     * @testWith ["redis"]
-     *           ["coatcheck"]
+     * @testWith ["redis", 1]
+     *           ["redis", 2]
+     *           ["coatcheck", 1]
+     *           ["coatcheck", 2]
      */
-    #[TestWith(['redis'])]
-    #[TestWith(['coatcheck'])]
-    public function testPollDuringAFormNeitherWaitsNorConsumesItsErrors(string $driver): void
+    #[TestWith(['redis', 1])]
+    #[TestWith(['redis', 2])]
+    #[TestWith(['coatcheck', 1])]
+    #[TestWith(['coatcheck', 2])]
+    public function testPollDuringAFormNeitherWaitsNorConsumesItsErrors(string $driver, int $submissions): void
     {
         $this->driver = $driver;
         $id = $this->logIn();
-        $this->request($id, function (Store $form) use ($id): void {
-            $form->flash('errors', 'name is required');
-            $this->request($id, static fn () => null);
-        });
+        // The second submission saves exactly what it has read.
+        for ($count = 0; $count < $submissions; $count++) {
+            $this->request($id, function (Store $form) use ($id): void {
+                $form->flash('errors', 'name is required');
+                $this->request($id, static fn () => null);
+            });
+        }
         self::assertSame('name is required', $this->readSession($id)['errors']);
         self::assertArrayNotHasKey('errors', $this->readSession($id));
     }
@@ -148,7 +155,6 @@ final class DefaultModeTest extends DifferentialTestCase
         } else {
             $cookies[] = $this->request($id, function (Store $session, Application $app) use ($id, $first, $last, &$cookies): void {
                 $cookies[] = $this->request($id, $first);
-                Application::setInstance($app);
                 $last($session, $app);
             });
         }
@@ -177,9 +183,11 @@ final class DefaultModeTest extends DifferentialTestCase
     /** Alternates between the hosts, and returns the response's session cookie. A wait for a lock throws. */
     private function request(?string $id, \Closure $action): ?string
     {
+        $outer = Application::getInstance();
         $site = new Site($this->createUnblockedHost($this->driver, $this->hostCount++ % 2, $this->isEncrypted));
         $cookies = $site->handle($id, $action);
         $site->app->terminate();
+        Application::setInstance($outer);
         Artisan::forgetBootstrappers(); // they would retain thousands of applications and their connections
         return $cookies['laravel_session'] ?? null;
     }

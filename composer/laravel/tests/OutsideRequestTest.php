@@ -145,6 +145,19 @@ final class OutsideRequestTest extends LaravelTestCase
         self::assertSame(2, $this->startSession($this->createConsoleApplication())->get('n'));
     }
 
+    /** @dataProvider provideLockingModes */
+    #[DataProvider('provideLockingModes')]
+    public function testWriteToForgottenSessionAfterLogoutIsLogged(?bool $locking): void
+    {
+        $this->locking = $locking;
+        $session = $this->startSession($this->createConsoleApplication());
+        $this->readManySessions($session->getHandler());
+        $this->visit($this->id, static fn (Store $session) => $session->invalidate());
+        $session->save();
+        self::assertFalse($this->client()->sessionExists($this->id, $this->prefix));
+        self::assertStringContainsString('Failed to write session', $this->log->lines[0]);
+    }
+
     public function testReadOnlyHomePageDoesNotDiscardTheWritesOfCommands(): void
     {
         $app = $this->createConsoleApplication(['coatcheck.session' => ['prefix' => $this->prefix, 'read_only' => ['/']]]);

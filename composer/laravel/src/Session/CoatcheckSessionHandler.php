@@ -341,6 +341,8 @@ final class CoatcheckSessionHandler implements \SessionHandlerInterface, Existen
                     $resolved = $this->payload->resolveConflict($session->data(), $data, $stored, $this->isLateWrite($session));
                     return $resolved === null ? null : ['data' => $resolved, 'label' => $this->findLabel($resolved)];
                 },
+                // Flash data that outlasts the request was flashed again, as by a second submission of a form.
+                isRewrite: !$session->isReadonly() && !empty($attributes['_flash']['old']),
             );
         } catch (RefusedException $e) {
             if ($e->getReason() === Reason::DESTROYED && !$this->isOutsideRequest($session)) {
@@ -413,7 +415,15 @@ final class CoatcheckSessionHandler implements \SessionHandlerInterface, Existen
         }
         $session = $this->createSession($id);
         $locking = $this->request->usesMergeMode() ? SessionOptions::MERGE : $this->options->locking;
-        $session->create($data, $this->findLabel($data, $this->findAttributes($session)), $locking);
+        try {
+            $session->create($data, $this->findLabel($data, $this->findAttributes($session)), $locking);
+        } catch (RefusedException $e) {
+            if ($e->getReason() !== Reason::DESTROYED) {
+                throw $e;
+            }
+            $this->reportRejectedWrite($id, $e); // not a new ID, but one that this process has forgotten
+            return false;
+        }
         $this->expectsNewId = false;
         if ($isNewId && $this->request->isAbsent()) {
             $this->history->remember($session);

@@ -178,8 +178,8 @@ func (ex *Executor) executeBatch(ctx context.Context, c *command.Batch) (command
 			results[sub.batchIndexes[k]] = result
 		}
 	}
-	// Only reads contribute to the size, so nothing has been modified.
-	if c.ExceedsResponseLimit(size) {
+	// The caller repeats a batch whose response is too large, which would repeat its writes.
+	if c.ExceedsResponseLimit(size) && !command.PropertiesOf(c).Mutates {
 		return command.RefuseSize(command.ResponseTooLarge, size), nil
 	}
 	c.Response.Results = results

@@ -40,21 +40,22 @@ func (f *frontend) startRedis() error {
 			return err
 		}
 		s := redis.New(redis.Config{
-			Address:      e.Address.String(),
-			Tenant:       f.backend.tenants.MustGet(e.Tenant),
-			Password:     password,
-			Connections:  connections,
-			MaxArguments: f.cfg.Redis.MaxArguments,
-			MaxCommand:   int(f.cfg.Limits.MaxFrame),
-			MaxReply:     int(f.cfg.Redis.MaxReply),
-			IdleTimeout:  f.cfg.Redis.IdleTimeout,
-			Timeout:      f.cfg.Limits.MessageTimeout,
-			Batching:     f.cfg.Cluster.Enabled(),
-			GroupOfKey:   groupOfKey,
-			Version:      f.version,
-			Eviction:     f.cfg.Memory.Eviction,
-			Log:          f.log,
-			Metrics:      f.reporter.redis,
+			Address:           e.Address.String(),
+			Tenant:            f.backend.tenants.MustGet(e.Tenant),
+			Password:          password,
+			Connections:       connections,
+			MaxArguments:      f.cfg.Redis.MaxArguments,
+			MaxCommand:        int(f.cfg.Limits.MaxFrame),
+			MaxReply:          int(f.cfg.Redis.MaxReply),
+			IdleTimeout:       f.cfg.Redis.IdleTimeout,
+			Timeout:           f.cfg.Limits.MessageTimeout,
+			Batching:          f.cfg.Cluster.Enabled(),
+			GroupOfKey:        groupOfKey,
+			SplitTransactions: f.cfg.Redis.SplitTransactions,
+			Version:           f.version,
+			Eviction:          f.cfg.Memory.Eviction,
+			Log:               f.log,
+			Metrics:           f.reporter.redis,
 		}, listener, f.backend.locker)
 		servers = append(servers, s)
 		f.runComponent(e.Setting, s.Serve)

@@ -46,6 +46,9 @@ type Batch struct {
 	Atomic bool `cbor:"2,keyasint,omitzero"`
 	// IfAllAbsent executes the batch only if none of its keys exists. It implies Atomic.
 	IfAllAbsent bool `cbor:"3,keyasint,omitzero"`
+	// AtomicPerGroup makes a cluster execute each replication group's commands as an Atomic batch. The
+	// batch must not contain a flush or a CheckWatch, or both mutate and return values.
+	AtomicPerGroup bool `cbor:"4,keyasint,omitzero"`
 	// Commands are encoded after the batch. Each receives its own Response.
 	Commands []Command `cbor:"-"`
 }

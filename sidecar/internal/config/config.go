@@ -299,6 +299,12 @@ type Redis struct {
 	// MaxReply is the maximum size of a reply. Commands that would exceed it return an error.
 	MaxReply Size `key:"max_reply" default:"64MiB" min:"64KiB" max:"4GiB"`
 
+	// SplitTransactions lets a cluster execute a MULTI block whose keys span replication groups as one
+	// transaction per group, instead of rejecting it with CROSSSLOT. Drupal's cache and putMany() of
+	// Laravel's Redis driver need this. Other clients can then see a part of a transaction, and a fault
+	// or a full store can leave only a part applied. Set it on each node that Redis clients connect to.
+	SplitTransactions bool `key:"split_transactions" default:"false"`
+
 	// IdleTimeout closes connections that have been idle for this long; 0 disables it. Partially
 	// received commands are subject to limits.message_timeout instead.
 	IdleTimeout time.Duration `key:"idle_timeout" default:"0s" min:"0s" max:"720h"`

@@ -247,11 +247,17 @@ func (d *daemon) checkTraffic(c check) {
 
 // checkRedis reports only problems, because most daemons have no Redis endpoint.
 func (d *daemon) checkRedis(c check) {
-	if unsupported := d.detailed.Details.UnsupportedRedis; len(unsupported) > 0 {
-		c.warn("Keep Redis for the features that need them, such as queues and tags, or use coatcheck's framework drivers. "+
-			"The daemon's log names the tenant and the client.",
-			"clients have sent unsupported commands in %s: %v", d.uptime(), unsupported)
+	unsupported := d.detailed.Details.UnsupportedRedis
+	if len(unsupported) == 0 {
+		return
 	}
+	fix := "Keep Redis for the features that need them, such as queues and tags, or use coatcheck's framework drivers. " +
+		"The daemon's log names the tenant and the client."
+	isCrossGroup := func(r status.UnsupportedRequest) bool { return r.Kind == status.UnsupportedCrossGroup }
+	if slices.ContainsFunc(unsupported, isCrossGroup) {
+		fix += " If no transaction must be atomic across keys, as in a cache, set redis.split_transactions = true."
+	}
+	c.warn(fix, "clients have sent unsupported commands in %s: %v", d.uptime(), unsupported)
 }
 
 // checkClients reports what PHP has told the daemon in its handshakes.

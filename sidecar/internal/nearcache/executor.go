@@ -166,7 +166,7 @@ func (s source) readKey(ctx context.Context, get *command.Get) (command.Result, 
 func (s source) readBatch(ctx context.Context, batch *command.Batch) (command.Result, error) {
 	now := Now()
 	reads := make([]read, len(batch.Commands))
-	misses := &command.Batch{Header: batch.Header, Atomic: batch.Atomic}
+	misses := &command.Batch{Header: batch.Header, Atomic: batch.Atomic, AtomicPerGroup: batch.AtomicPerGroup}
 	var hitBytes int64
 	for i, member := range batch.Commands {
 		reads[i] = s.planRead(member.(*command.Get), now)

@@ -10,6 +10,7 @@ const (
 	UnsupportedCommand     = "command"
 	UnsupportedScript      = "script"
 	UnsupportedTransaction = "transaction" // a supported command that cannot be queued after MULTI
+	UnsupportedCrossGroup  = "cross_group" // a transaction that redis.split_transactions would allow
 )
 
 // UnsupportedRequest counts the requests for one feature that the Redis endpoint lacks.
@@ -33,6 +34,8 @@ func (requests UnsupportedRequests) String() string {
 			name = "script " + name
 		case UnsupportedTransaction:
 			name += " after MULTI"
+		case UnsupportedCrossGroup:
+			name += " across replication groups without redis.split_transactions"
 		}
 		items = append(items, fmt.Sprintf("%s (%s)", name, FormatCount(r.Count)))
 	}

@@ -7,7 +7,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/membership"
 	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/replica/replicapb"
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 )
@@ -149,35 +148,6 @@ func (g *gate) cacheResponse(c command.Command, r command.Result) {
 	}
 	g.responses.store(cached)
 	g.pending.addChange(cached.toChange())
-}
-
-// applyBatchOnce is applyOnce for a non-atomic batch that spans groups. Each group deduplicates its
-// own share, so a retry is resolved however the groups are divided among leaders by then.
-func applyBatchOnce(c *command.Batch, groups []*gate) (command.Result, error) {
-	var indexes [Groups][]int
-	for i, member := range c.Commands {
-		n := membership.GroupOfKey(member.Head().Key)
-		indexes[n] = append(indexes[n], i)
-	}
-	total := command.Result{Applied: true}
-	results := make([]command.Result, len(c.Commands))
-	for _, g := range groups {
-		share := &command.Batch{Header: c.Header}
-		for _, i := range indexes[g.index] {
-			share.Commands = append(share.Commands, c.Commands[i])
-		}
-		r, err := g.applyOnce(share)
-		if err != nil {
-			return command.Result{}, err
-		}
-		for k, result := range share.ResultsOf(r) {
-			results[indexes[g.index][k]] = result
-		}
-		total.Changed = total.Changed || r.Changed
-		total.Now = max(total.Now, r.Now)
-	}
-	c.Response.Results = results
-	return total, nil
 }
 
 // invalidateResponses replicates the cache without its responses. It is used when the store of a

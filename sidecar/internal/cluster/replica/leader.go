@@ -110,16 +110,53 @@ func (e *Engine) applyCommand(
 	switch {
 	case properties.Atomic && len(groups) > 1:
 		return r, command.ErrCrossGroup
+	case isBatch && batch.AtomicPerGroup:
+		return e.applyByGroup(batch, groups)
 	case hasID && len(groups) == 1:
 		return groups[0].applyOnce(c)
 	case hasID && isBatch:
-		return applyBatchOnce(batch, groups)
+		return e.applyByGroup(batch, groups)
 	case properties.Atomic:
 		c.Head().Yield = nil // yielding would block the whole group
 		groups[0].pending.runAtomically(func() { r = e.cfg.Store.ApplyWithClock(c, e.shardClock) })
 		return r, nil
 	}
 	return e.cfg.Store.ApplyWithClock(c, e.shardClock), nil
+}
+
+// applyByGroup applies each group's share of a batch as a batch of its own. Each group deduplicates its
+// share, so a retry is resolved however the groups are divided among leaders by then.
+func (e *Engine) applyByGroup(c *command.Batch, groups []*gate) (command.Result, error) {
+	var indexes [Groups][]int
+	for i, member := range c.Commands {
+		n := membership.GroupOfKey(member.Head().Key)
+		indexes[n] = append(indexes[n], i)
+	}
+	command.ResetResponse(c)
+	total := command.Result{Applied: true}
+	results := make([]command.Result, len(c.Commands))
+	var responseBytes int64
+	for _, g := range groups {
+		share := &command.Batch{Header: c.Header, Atomic: c.AtomicPerGroup}
+		for _, i := range indexes[g.index] {
+			share.Commands = append(share.Commands, c.Commands[i])
+		}
+		r, err := e.applyCommand(share, command.PropertiesOf(share), []*gate{g})
+		if err != nil {
+			return command.Result{}, err
+		}
+		for k, result := range share.ResultsOf(r) {
+			results[indexes[g.index][k]] = result
+		}
+		responseBytes += command.ResponseSize(share, r)
+		total.Changed = total.Changed || r.Changed
+		total.Now = max(total.Now, r.Now)
+	}
+	if c.ExceedsResponseLimit(responseBytes) && !command.PropertiesOf(c).Mutates {
+		return command.RefuseSize(command.ResponseTooLarge, responseBytes), nil
+	}
+	c.Response.Results = results
+	return total, nil
 }
 
 func (e *Engine) maybeStall() {

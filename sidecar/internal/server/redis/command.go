@@ -1,8 +1,6 @@
 package redis
 
 import (
-	"iter"
-
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
@@ -46,24 +44,6 @@ type commandSpec struct {
 
 // keyRange locates a command's key arguments. A negative last counts from the end.
 type keyRange struct{ first, last, step int }
-
-// all yields the keys among args, whose count must match the command's arity.
-func (r keyRange) all(args [][]byte) iter.Seq[[]byte] {
-	return func(yield func([]byte) bool) {
-		if r == noKeys {
-			return
-		}
-		last := r.last
-		if last < 0 {
-			last += len(args)
-		}
-		for i := r.first; i <= last; i += r.step {
-			if !yield(args[i]) {
-				return
-			}
-		}
-	}
-}
 
 func (cmd *commandSpec) has(flag commandFlag) bool { return cmd.flags&flag != 0 }
 

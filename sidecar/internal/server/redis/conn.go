@@ -470,8 +470,7 @@ func (c *conn) doChecked(cmd command.Command) (command.Result, errorReply) {
 func (c *conn) executeBatch(batch *command.Batch) ([]command.Result, errorReply) {
 	batch.Keyspace = c.keyspace
 	r, errReply := c.do(batch)
-	isRejected := r.Reason == command.WriteTooLarge || r.Reason == command.Full
-	if errReply == "" && isRejected {
+	if errReply == "" && isBatchRejection(r) {
 		errReply = resultError(&r)
 	}
 	return batch.Response.Results, errReply

@@ -90,7 +90,7 @@ func outOfMemoryError(r *command.Result) errorReply {
 }
 
 // executorError converts an executor error to a Redis error. CLUSTERDOWN means that the outcome is
-// unknown, so only idempotent commands are safe to retry. Every other prefix means that the command
+// unknown, so only idempotent commands are safe to retry. Its other prefixes mean that the command
 // had no effect.
 func executorError(err error) errorReply {
 	var e errorReply

@@ -2,7 +2,7 @@ package redis
 
 import (
 	"bytes"
-	"math/bits"
+	"cmp"
 	"unsafe"
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
@@ -16,7 +16,7 @@ type transaction struct {
 	bytes   int  // size of the arguments
 	aborted bool // a command could not be queued
 
-	groups uint64 // bitmap of the replication groups of the watched and queued keys
+	footprint footprint // of the watched keys and the queued commands
 }
 
 // markAborted makes EXEC fail with EXECABORT.
@@ -51,9 +51,6 @@ func (c *conn) queue(cmd *commandSpec, args [][]byte) errorReply {
 	for _, arg := range args {
 		size += len(arg) + argumentOverhead
 	}
-	for key := range cmd.keys.all(args) {
-		c.addTransactionKey(key)
-	}
 	switch {
 	case cmd.has(flagNoMulti):
 		t.markAborted()
@@ -62,10 +59,15 @@ func (c *conn) queue(cmd *commandSpec, args [][]byte) errorReply {
 	case t.bytes+size > c.in.limits.size || len(t.calls) >= c.in.limits.args:
 		t.markAborted()
 		return "LIMIT the transaction is too large (limits.max_frame, redis.max_arguments)"
-	case bits.OnesCount64(t.groups) > 1:
-		// Failing at EXEC is too late: Laravel ignores its reply, and would report the writes as stored.
+	}
+	if errReply := c.trackQueuedCall(&t.footprint, cmd, args); errReply != "" {
 		t.markAborted()
-		return executorError(command.ErrCrossGroup) + "; end the transaction with DISCARD"
+		return errReply
+	}
+	// Failing at EXEC is too late: Laravel ignores its reply, and would report the writes as stored.
+	if errReply := c.checkGroups(t); errReply != "" {
+		t.markAborted()
+		return errReply + "; end the transaction with DISCARD"
 	}
 	cloned := make([][]byte, len(args))
 	for i, arg := range args {
@@ -77,21 +79,12 @@ func (c *conn) queue(cmd *commandSpec, args [][]byte) errorReply {
 	return ""
 }
 
-// addTransactionKey records the replication group of a key that the open transaction uses.
-func (c *conn) addTransactionKey(key []byte) {
-	if groupOfKey := c.s.cfg.GroupOfKey; groupOfKey != nil {
-		c.multi.groups |= 1 << groupOfKey(key)
-	}
-}
-
 func runMulti(c *conn, _ [][]byte) errorReply {
 	if c.multi != nil {
 		return "ERR MULTI calls can not be nested"
 	}
 	c.multi = &transaction{}
-	for watched := range c.watches.tokens {
-		c.addTransactionKey([]byte(watched.key))
-	}
+	c.trackWatches(&c.multi.footprint)
 	c.w.ok()
 	return ""
 }
@@ -144,7 +137,7 @@ func runExec(c *conn, _ [][]byte) errorReply {
 	var results []command.Result
 	if len(c.plan) > 0 {
 		var errReply errorReply
-		results, errReply = c.executeBatch(&command.Batch{Commands: c.plan, Atomic: true})
+		results, errReply = c.executeTransaction(t)
 		if errReply != "" {
 			c.selectDB(db) // planning has applied any queued SELECT
 			return errReply
@@ -155,6 +148,7 @@ func runExec(c *conn, _ [][]byte) errorReply {
 			return ""
 		}
 	}
+	isPartial := t.footprint.spansGroups() && isPartlyExecuted(results)
 	c.w.array(len(t.calls))
 	from := 0
 	for i := range t.calls {
@@ -162,12 +156,25 @@ func runExec(c *conn, _ [][]byte) errorReply {
 		req.cmds = c.plan[from:endOffsets[i]]
 		req.results = results[from:endOffsets[i]]
 		from = endOffsets[i]
+		if isPartial {
+			req.failed = cmp.Or(req.failed, partialError(req.results))
+		}
 		c.writeReply(req)
 		if c.shouldAbortReply() {
 			break
 		}
 	}
 	return ""
+}
+
+// executeTransaction executes the plan of t atomically or, if it may be split, atomically in each group.
+func (c *conn) executeTransaction(t *transaction) ([]command.Result, errorReply) {
+	c.trackPlan(&t.footprint)
+	if errReply := c.checkGroups(t); errReply != "" {
+		return nil, errReply
+	}
+	isSplit := t.footprint.spansGroups()
+	return c.executeBatch(&command.Batch{Commands: c.plan, Atomic: !isSplit, AtomicPerGroup: isSplit})
 }
 
 // planAll plans the calls in order. It returns each call's end offset in the plan.

@@ -30,6 +30,8 @@ type Config struct {
 
 	// GroupOfKey returns a key's replication group, from 0 to 63. It is nil on a standalone daemon.
 	GroupOfKey func(key []byte) int
+	// SplitTransactions executes a transaction that spans groups as one transaction per group.
+	SplitTransactions bool
 }
 
 // memoryTimeout bounds the wait for reply memory. It exceeds the write timeout, so stalled clients

@@ -160,6 +160,7 @@ run_agents() {
     short=false run_node
     # Each package runs several clusters at once. Together, they starve a large write past its deadline.
     go_test -count=1 -p 1 ./tests/compat/{apps,differential}
+    go_test -count=1 -run TestBulk ./tests/compat/redis
     tests/compat/packages/run.sh laravel symfony wordpress
 }
 run_apps() { CI=1 go_test -tags realapps -count=1 -v ./tests/compat/realapps; }

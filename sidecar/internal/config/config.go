@@ -239,6 +239,7 @@ type Limits struct {
 	// It covers:
 	//   - partially received requests, beyond the first 4 KiB per connection.
 	//   - commands queued between MULTI and EXEC.
+	//   - Redis commands that arrive while the client is not reading its replies.
 	//   - blocked requests, at twice the length of the key or lock name, plus 8 KiB if the
 	//     connection has other requests pending.
 	InputBuffer AutoSize `key:"input_buffer" default:"auto" min:"1MiB" max:"65536MiB"`
@@ -294,7 +295,7 @@ type Memory struct {
 // Redis is the section [redis]. It has no effect without resp.
 type Redis struct {
 	// MaxArguments is the maximum number of arguments per command.
-	MaxArguments int `key:"max_arguments" default:"65536" min:"16" max:"1048576"`
+	MaxArguments int `key:"max_arguments" default:"262144" min:"16" max:"1048576"`
 
 	// MaxReply is the maximum size of a reply. Commands that would exceed it return an error.
 	MaxReply Size `key:"max_reply" default:"64MiB" min:"64KiB" max:"4GiB"`

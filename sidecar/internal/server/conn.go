@@ -63,6 +63,7 @@ type Conn struct {
 	readErr      error                 // result of readOnce
 	hasBlocked   bool                  // the current readInput has waited for the client
 	in           []byte                // unconsumed input; starts at a request boundary
+	backlog      backlog               // input that follows in; see ReadWhileBlocked
 	pooled       *buffers              // nil while idle
 	largeInput   *[]byte               // backs in if that is from Server.largeInputs
 	expected     int                   // size of the partial request, or 0 if unknown
@@ -98,6 +99,7 @@ func (c *Conn) JoinTenant(t *tenant.Tenant) bool {
 	c.Tenant = t
 	c.Memory = t.NewReservation(c.server.MemoryTimeout)
 	c.outputQuota = &t.OutputBuffer
+	c.backlog.quota = &t.InputBuffer
 	return true
 }
 
@@ -105,10 +107,11 @@ func (c *Conn) JoinTenant(t *tenant.Tenant) bool {
 func (c *Conn) LeaveTenant() {
 	if t := c.Tenant; t != nil {
 		c.Memory.Release()
-		t.InputBuffer.Release(int64(c.charged))
+		t.InputBuffer.Release(int64(c.charged) + c.backlog.size())
 		t.Connections.Release(1)
 		c.Tenant = nil
 		c.charged = 0
+		c.backlog = backlog{}
 	}
 }
 
@@ -172,7 +175,7 @@ func (c *Conn) readOnce(fd uintptr) bool {
 		return true
 	}
 	var n int
-	n, c.readErr = platform.ReadNonblocking(fd, c.in[len(c.in):cap(c.in)])
+	n, c.readErr = c.receive(fd)
 	if errors.Is(c.readErr, platform.ErrWouldBlock) && len(c.in) == 0 && c.draining.Load() {
 		if err := unix.Shutdown(int(fd), unix.SHUT_RD); err == nil {
 			n, c.readErr = platform.ReadNonblocking(fd, c.in[:cap(c.in)])
@@ -194,7 +197,7 @@ func (c *Conn) readOnce(fd uintptr) bool {
 // If the connection has failed, so does the next read.
 func (c *Conn) readAhead(fd uintptr) {
 	for len(c.in) == cap(c.in) && cap(c.in) < FlushSize && c.growInput() == nil {
-		n, err := platform.ReadNonblocking(fd, c.in[len(c.in):cap(c.in)])
+		n, err := c.receive(fd)
 		if err != nil {
 			return
 		}
@@ -340,9 +343,13 @@ func (c *Conn) serveInput() error {
 
 func (c *Conn) reportCloseReason(err error) {
 	if errors.Is(err, ErrInputBufferFull) {
-		c.ReportRejection(c.Tenant, tenant.ReasonInputBuffer, "connection closed: input buffer limit reached", "limit", c.Tenant.InputBuffer.Limit())
+		c.reportInputBufferFull()
 	}
 	c.protocol.AppendCloseReason(err)
+}
+
+func (c *Conn) reportInputBufferFull() {
+	c.ReportRejection(c.Tenant, tenant.ReasonInputBuffer, "connection closed: input buffer limit reached", "limit", c.Tenant.InputBuffer.Limit())
 }
 
 // ReportRejection counts and logs a rejection, unless t is nil. It is safe for concurrent use.
@@ -425,6 +432,8 @@ func (c *Conn) closeOnWriteError(err error) error {
 	switch {
 	case err == nil:
 		return nil
+	case errors.Is(err, os.ErrDeadlineExceeded) && c.backlog.isFull:
+		c.reportInputBufferFull()
 	case errors.Is(err, os.ErrDeadlineExceeded):
 		c.ReportRejection(c.Tenant, tenant.ReasonOutputBuffer, "connection closed: write timed out", "waited", c.timeout.String())
 	case errors.Is(err, errOutputBufferFull):

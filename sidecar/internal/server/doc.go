@@ -14,5 +14,6 @@
 //
 // # Concurrency
 //
-// Each connection has one goroutine that reads, executes and writes.
+// Each connection has one goroutine that reads, executes and writes. With [Conn.ReadWhileBlocked],
+// a second one reads for as long as a write is blocked.
 package server

@@ -24,13 +24,15 @@ var errOutputBufferFull = errors.New("output buffer limit reached")
 type socket struct {
 	nc       net.Conn
 	raw      syscall.RawConn
-	timeout  time.Duration // for a blocked write to complete
-	isExempt func() bool   // see TolerateSlowReader; may be nil
+	timeout  time.Duration        // for a blocked write to complete
+	isExempt func() bool          // see TolerateSlowReader; may be nil
+	onStall  func() (stop func()) // starts a task that runs while a write is blocked; may be nil
 
 	out         []byte // unsent part of the current write
 	writeErr    error
 	unreserved  int64                 // bytes to charge to outputQuota while stalled
 	stalled     bool                  // the write has blocked and its deadline is armed
+	stopTask    func()                // the result of onStall while stalled
 	outputQuota *tenant.MemoryQuota   // nil if unlimited
 	tryWrite    func(fd uintptr) bool // writeNonblocking, cached to avoid an allocation per write
 }
@@ -77,6 +79,9 @@ func (s *socket) write(b []byte, reserved int64) error {
 	}
 	if s.stalled {
 		s.stalled = false
+		if s.onStall != nil {
+			s.stopTask()
+		}
 		_ = s.nc.SetWriteDeadline(time.Time{}) // fails only when the connection is closed
 		if s.outputQuota != nil {
 			s.outputQuota.Release(s.unreserved)
@@ -117,5 +122,8 @@ func (s *socket) beginStall() bool {
 	}
 	s.stalled = true
 	_ = s.nc.SetWriteDeadline(time.Now().Add(s.timeout))
+	if s.onStall != nil {
+		s.stopTask = s.onStall()
+	}
 	return true
 }

@@ -96,10 +96,13 @@ func (m *MemoryQuota) Acquire(n int64, timeout time.Duration) bool {
 
 // tryReserve acquires n bytes if that is at most half of the remaining quota, so that large
 // messages cannot starve small ones.
-func (m *MemoryQuota) tryReserve(n int64) bool {
+func (m *MemoryQuota) tryReserve(n int64) bool { return m.TryAcquireLeaving(n, n) }
+
+// TryAcquireLeaving acquires n bytes if at least headroom bytes then remain. It does not block.
+func (m *MemoryQuota) TryAcquireLeaving(n, headroom int64) bool {
 	for {
 		used := m.used.Load()
-		if m.limit != 0 && n > (m.limit-used)/2 {
+		if m.limit != 0 && m.limit-used-n < headroom {
 			return false
 		}
 		if m.used.CompareAndSwap(used, used+n) {

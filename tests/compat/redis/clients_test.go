@@ -35,19 +35,14 @@ func requirePHP(t *testing.T, code, what string) {
 	}
 }
 
-const hasPHPRedis = "exit(extension_loaded('redis') ? 0 : 1);"
+const (
+	hasPHPRedis = "exit(extension_loaded('redis') ? 0 : 1);"
+	hasPredis   = "exit(stream_resolve_include_path('Predis/autoload.php') ? 0 : 1);"
+)
 
 func TestPHPRedis(t *testing.T) {
 	requirePHP(t, hasPHPRedis, "the redis extension")
 	if got := run(t, "php", "php/phpredis.php", startEndpoint(t).resp); got != "ok" {
-		t.Error(got)
-	}
-}
-
-// If its write failed instead, phpredis would return false for this command and all later ones.
-func TestPHPRedis_ThrowsAndReconnectsAfterLargeCommand(t *testing.T) {
-	requirePHP(t, hasPHPRedis, "the redis extension")
-	if got := run(t, "php", "php/large_command.php", startEndpoint(t).resp); got != "LIMIT, deleted 1" {
 		t.Error(got)
 	}
 }

@@ -16,22 +16,19 @@ import (
 
 func TestLimits_CommandSize(t *testing.T) {
 	e := startEndpoint(t, "redis.max_arguments = 16", "limits.max_frame = '64KiB'")
-	const tooLarge = "-LIMIT the command is too large (limits.max_frame, redis.max_arguments)\r\n"
-	for sent, want := range map[string]string{
-		"*17\r\n":                       tooLarge,
-		"*2\r\n$3\r\nGET\r\n$65537\r\n": tooLarge,
-		harness.Command("SET", strings.Repeat("k", 40<<10), strings.Repeat("v", 40<<10)): tooLarge,
-		"not a command\x00\r\n*x\r\n": "-UNSUPPORTED unknown command 'not'; coatcheck supports only strings, hashes and expiry\r\n-ERR Protocol error: invalid multibulk length\r\n",
-	} {
-		c := dial(t, e.resp)
-		c.Send(sent)
-		if got := c.ReadUntilClosed(); got != want {
-			t.Errorf("%.60q: %q", sent, got)
-		}
-	}
+	const tooLarge = "-LIMIT the command is too large (limits.max_frame, redis.max_arguments)"
 	c := dial(t, e.resp)
+	c.Send("not a command\x00\r\n*x\r\n")
+	const want = "-UNSUPPORTED unknown command 'not'; coatcheck supports only strings, hashes and expiry\r\n-ERR Protocol error: invalid multibulk length\r\n"
+	if got := c.ReadUntilClosed(); got != want {
+		t.Errorf("malformed input: %q", got)
+	}
+	c = dial(t, e.resp)
 	value40KiB := strings.Repeat("v", 40<<10)
 	c.expect(`
+		del` + strings.Repeat(" k", 15) + ` → :0
+		del` + strings.Repeat(" k", 16) + ` → ` + tooLarge + `
+		set ` + value40KiB + ` ` + value40KiB + ` → ` + tooLarge + `
 		set k ` + value40KiB + ` → +OK
 		append k ` + value40KiB + ` → -LIMIT string exceeds limits.max_frame
 		multi → +OK

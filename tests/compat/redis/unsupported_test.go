@@ -46,7 +46,7 @@ func sendUnsupported(c *harness.Redis) map[[2]string]float64 {
 // phpredis returns false for a reply with the prefix ERR, and most callers take that for a result.
 func TestRejections_ThrowInClientsAndFrameworks(t *testing.T) {
 	requirePHP(t, hasPHPRedis, "the redis extension")
-	requirePHP(t, "exit(stream_resolve_include_path('Predis/autoload.php') ? 0 : 1);", "Debian's php-predis")
+	requirePHP(t, hasPredis, "Debian's php-predis")
 	e := startEndpoint(t, "limits.max_frame = '64KiB'", "redis.max_reply = '64KiB'", "redis.max_arguments = 5000")
 	args := []string{"-d", "error_reporting=E_ALL & ~E_DEPRECATED", "php/rejections.php", e.resp}
 	supported := dial(t, e.resp).Do("COMMAND", "LIST").Elements

@@ -73,6 +73,7 @@ func newConn(s *Server, nc net.Conn) (*conn, error) {
 		return nil, err
 	}
 	c.w.Conn = c.Conn
+	c.ReadWhileBlocked()
 	c.in = newReader(unauthenticatedLimits)
 	c.yield = c.yieldAndContinue
 	c.ctx = locks.WithReserver(context.Background(), c)
@@ -107,11 +108,10 @@ func (c *conn) serve() {
 	c.Run()
 }
 
-// closeSocket lets a client finish sending a command that exceeds a limit, so that it reads the error.
+// closeSocket lets a client finish sending input that exceeds the quota, so that it reads the error.
 // After a failed write, phpredis would return false for every command, and neither throw nor reconnect.
 func (c *conn) closeSocket() {
-	exceedsLimit := errors.Is(c.closeErr, errLargeCommand) || errors.Is(c.closeErr, server.ErrInputBufferFull)
-	if exceedsLimit && c.authenticated {
+	if errors.Is(c.closeErr, server.ErrInputBufferFull) && c.authenticated {
 		c.DiscardAndClose(c.s.cfg.Timeout, maxDiscardedBytes)
 		return
 	}
@@ -159,15 +159,16 @@ func (c *conn) serveCommands() error {
 		if err == nil && c.mustAuthenticate() {
 			err = c.countEarlyCommand()
 		}
+		switch {
+		case err == nil && c.s.cfg.Batching && (len(c.pipeline.calls) > 0 || c.in.hasInput()):
+			err = c.servePipelined(args)
+		case err == nil:
+			c.serveCommand(args)
+		case errors.Is(err, errLargeCommand):
+			err = c.rejectOversized(c.s.find(args[0]))
+		}
 		if err != nil {
 			return err
-		}
-		if c.s.cfg.Batching && (len(c.pipeline.calls) > 0 || c.in.hasInput()) {
-			if err := c.servePipelined(args); err != nil {
-				return err
-			}
-		} else {
-			c.serveCommand(args)
 		}
 		if len(c.Out) >= server.FlushSize {
 			c.releaseCommands()
@@ -180,6 +181,22 @@ func (c *conn) serveCommands() error {
 		}
 	}
 	return io.EOF
+}
+
+// rejectOversized replies to a command that the reader skips. Closing the connection instead would
+// make phpredis continue on database 0.
+func (c *conn) rejectOversized(cmd *commandSpec) error {
+	if err := c.serveQueued(); err != nil {
+		return err
+	}
+	c.Warn("request rejected: the command is too large", "tenant", c.Tenant.Name)
+	if cmd != nil && cmd.name == "watch" {
+		c.watches.fail(errLargeCommand)
+	}
+	c.beginReply()
+	c.reject(cmd, errLargeCommand)
+	c.endReply(cmd)
+	return nil
 }
 
 // retainedInputBytes returns the memory that pending commands hold outside the read buffer.

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"slices"
 	"strconv"
 	"unsafe"
 
@@ -40,6 +41,7 @@ type reader struct {
 	bulkLen       int      // length of the current argument; -1 until its header is read
 	spans         []span   // parsed arguments, relative to start
 	args          [][]byte // built from spans once the command is complete
+	isSkipping    bool     // the remaining arguments belong to an oversized command
 }
 
 type span struct{ from, to int }
@@ -48,23 +50,50 @@ func newReader(limits readLimits) reader { return reader{limits: limits, bulkLen
 
 // next returns the arguments of the next command, at least one. They are valid until more data is
 // read into the buffer.
+//
+// As soon as a command exceeds a limit, next returns errLargeCommand and only the command's name,
+// which is empty if it is itself too large. Later calls discard the rest as it arrives.
 func (r *reader) next() ([][]byte, error) {
 	for {
-		if r.pos == r.start {
-			if err := r.beginCommand(); err != nil {
-				return nil, err
-			}
-		}
-		for r.remainingArgs > 0 {
-			if err := r.readArgument(); err != nil {
-				return nil, err
-			}
-		}
-		if len(r.spans) > 0 {
+		err := r.readCommand()
+		switch {
+		case err == nil && len(r.spans) > 0:
 			return r.finishCommand(), nil
+		case err == nil:
+			r.start = r.pos // an empty or skipped command
+		case errors.Is(err, errLargeCommand):
+			return r.skipCommand(), err
+		default:
+			return nil, err
 		}
-		r.start = r.pos // an empty command
 	}
+}
+
+// readCommand parses the rest of the current command, or else the next one.
+func (r *reader) readCommand() error {
+	if r.remainingArgs == 0 {
+		r.isSkipping = false
+		if err := r.beginCommand(); err != nil {
+			return err
+		}
+	}
+	for r.remainingArgs > 0 {
+		if err := r.readArgument(); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// skipCommand abandons the current command, and returns its name as the only argument.
+func (r *reader) skipCommand() [][]byte {
+	var name span
+	if len(r.spans) > 0 {
+		name = r.spans[0]
+	}
+	r.spans = []span{name}
+	r.isSkipping = true
+	return r.finishCommand()
 }
 
 // hasInput reports whether bytes follow the command that next returned.
@@ -82,7 +111,8 @@ func (r *reader) beginCommand() error {
 	if err != nil {
 		return err
 	}
-	if n > r.limits.args {
+	// After AUTH, readArgument enforces the limit once it has the name of the command.
+	if n > r.limits.args && r.limits == unauthenticatedLimits {
 		return r.limitError("multibulk length")
 	}
 	r.remainingArgs = max(n, 0)
@@ -113,19 +143,26 @@ func (r *reader) readArgument() error {
 		if n < 0 {
 			return protocolError("invalid bulk length")
 		}
-		if n > r.limits.size {
-			return r.limitError("bulk length")
-		}
 		r.bulkLen = n
 	}
-	if r.pos-r.start+r.bulkLen > r.limits.size {
-		return errLargeCommand
+	switch {
+	case r.isSkipping:
+		discarded := min(r.bulkLen, len(r.buf)-r.pos)
+		r.bulkLen -= discarded
+		r.pos += discarded
+		r.start = r.pos
+	case r.pos-r.start+r.bulkLen > r.limits.size:
+		return r.limitError("bulk length")
+	case len(r.spans) == 1 && r.remainingArgs >= r.limits.args:
+		return r.limitError("multibulk length")
 	}
 	end := r.pos + r.bulkLen + 2
 	if end > len(r.buf) {
 		return errIncomplete
 	}
-	r.spans = append(r.spans, span{r.pos - r.start, r.pos - r.start + r.bulkLen})
+	if !r.isSkipping {
+		r.spans = append(r.spans, span{r.pos - r.start, r.pos - r.start + r.bulkLen})
+	}
 	r.pos = end
 	r.bulkLen = -1
 	r.remainingArgs--
@@ -159,7 +196,7 @@ func (r *reader) peekLine(tooLong string) ([]byte, error) {
 }
 
 func (r *reader) finishCommand() [][]byte {
-	r.args = r.args[:0]
+	r.args = slices.Grow(r.args[:0], len(r.spans))
 	for _, s := range r.spans {
 		r.args = append(r.args, r.buf[r.start+s.from:r.start+s.to:r.start+s.to])
 	}
@@ -174,19 +211,19 @@ func (r *reader) readInline() error {
 	if err != nil {
 		return err
 	}
-	if len(line) > r.limits.size {
-		return r.limitError("bulk length")
-	}
 	from := r.pos - r.start
 	r.pos += len(line) + 1
 	words, ok := splitWords(line, from)
 	if !ok {
 		return protocolError("unbalanced quotes in request")
 	}
+	r.spans = append(r.spans, words...)
+	if len(line) > r.limits.size {
+		return r.limitError("bulk length")
+	}
 	if len(words) > r.limits.args {
 		return r.limitError("multibulk length")
 	}
-	r.spans = append(r.spans, words...)
 	return nil
 }
 

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"reflect"
+	"slices"
 	"strings"
 	"testing"
 )
@@ -23,6 +24,8 @@ func readAll(in []byte, limits readLimits, chunkSize func(remaining int) int) (c
 			n := chunkSize(len(in))
 			received = append(received[r.consume():], in[:n]...)
 			r.buf, in = received, in[n:]
+		case errors.Is(err, errLargeCommand):
+			commands = append(commands, []string{fmt.Sprintf("skipped %.10s", args[0])})
 		case err != nil:
 			return commands, err
 		default:
@@ -57,11 +60,13 @@ func TestReader(t *testing.T) {
 		{"non-numeric length", "*1\r\n$x\r\n", nil, "invalid bulk length"},
 		{"negative length", "*1\r\n$-1\r\n", nil, "invalid bulk length"},
 		{"missing bulk header", "*1\r\nGET\r\n", nil, "expected '$', got 'G'"},
-		{"too many arguments", "*101\r\n", nil, "too large"},
+		{"too many arguments", encode(slices.Repeat([]string{"x"}, 101)...) + "PING\n", [][]string{{"skipped x"}, {"PING"}}, ""},
+		{"too many inline arguments", strings.Repeat("x ", 101) + "\nPING\n", [][]string{{"skipped x"}, {"PING"}}, ""},
+		{"malformed skipped command", "*101\r\n$1\r\nx\r\n$0\r\n\r\nPING\n", [][]string{{"skipped x"}}, "expected '$'"},
 		{"count overflows int32", "*9223372036854775807\r\n", nil, "invalid multibulk length"},
 		{"count overflows int64", "*99999999999999999999\r\n", nil, "invalid multibulk length"},
-		{"oversized argument", "*1\r\n$65537\r\n", nil, "too large"},
-		{"oversized command", "*2\r\n$40000\r\n" + strings.Repeat("x", 40000) + "\r\n$40000\r\n", nil, "too large"},
+		{"oversized name", encode(strings.Repeat("x", 65537)) + "PING\n", [][]string{{"skipped "}, {"PING"}}, ""},
+		{"oversized command", encode("SET", strings.Repeat("k", 40000), strings.Repeat("QUIT\n", 8000), "NX") + "PING\n", [][]string{{"skipped SET"}, {"PING"}}, ""},
 		{"oversized multibulk header", "*" + strings.Repeat("1", maxLine), nil, "too big mbulk count"},
 		{"oversized bulk header", "*1\r\n$" + strings.Repeat("1", maxLine), nil, "too big bulk count"},
 		{"oversized inline command", strings.Repeat("x", maxLine), nil, "too big inline request"},
@@ -84,6 +89,7 @@ func TestReader_EnforcesUnauthenticatedLimits(t *testing.T) {
 	for in, want := range map[string]string{
 		"*11\r\n":          "unauthenticated multibulk length",
 		"*1\r\n$16385\r\n": "unauthenticated bulk length",
+		encode("AUTH", strings.Repeat("u", 9000), strings.Repeat("p", 9000)): "unauthenticated bulk length",
 	} {
 		if _, err := readAll([]byte(in), unauthenticatedLimits, singleChunk); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%q: %v, want %s", in, err, want)

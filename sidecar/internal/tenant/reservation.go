@@ -50,6 +50,11 @@ func (r *Reservation) Ensure(n int64) error {
 	return nil
 }
 
+// CanEverCover reports whether an otherwise unused quota would grant a capacity of n bytes.
+func (r *Reservation) CanEverCover(n int64) bool {
+	return r.memory == nil || r.memory.limit == 0 || n <= UnreservedBytes+r.memory.limit/2
+}
+
 // EnsureUpToLimit is like Ensure, but settles for the most that the quota grants at once.
 func (r *Reservation) EnsureUpToLimit(n int64) error {
 	if r.memory != nil && r.memory.limit != 0 {

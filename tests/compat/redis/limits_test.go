@@ -154,3 +154,14 @@ func TestPipeline_BatchesReplies(t *testing.T) {
 		t.Errorf("first read returned %d bytes, %v; want all replies", n, err)
 	}
 }
+
+// TRYAGAIN would make a client retry a transaction that can never fit.
+func TestLimits_TransactionBeyondOutputBuffer(t *testing.T) {
+	t.Parallel()
+	e := startEndpoint(t, "limits.max_frame = '1MiB'", "limits.output_buffer = '8MiB'", "redis.max_reply = '1MiB'")
+	c := dial(t, e.resp)
+	reply := c.Transact(strings.Fields("DEL" + strings.Repeat(" k", 20_000))...)
+	if !strings.Contains(reply, "-LIMIT") || !strings.Contains(reply, "limits.output_buffer") {
+		t.Errorf("got %s, want LIMIT with the setting", reply)
+	}
+}

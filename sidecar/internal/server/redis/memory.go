@@ -11,6 +11,9 @@ import (
 // errNoMemory is returned when reserving output buffer memory times out. The command had no effect.
 const errNoMemory errorReply = "TRYAGAIN timed out waiting for reply memory (limits.output_buffer)"
 
+// errLargePlan is returned instead of errNoMemory if no retry could succeed.
+const errLargePlan errorReply = "LIMIT too many keys or commands to execute at once; split them, or raise limits.output_buffer"
+
 // Reserve implements locks.Reserver. It reserves n additional bytes for the current reply.
 func (c *conn) Reserve(n int64) error {
 	if n > int64(c.s.cfg.MaxReply) {
@@ -40,7 +43,11 @@ const planEntryBytes = int64(unsafe.Sizeof(command.Command(nil)) + unsafe.Sizeof
 
 // resetPlan empties the plan and reserves memory for planSize entries.
 func (c *conn) resetPlan(planSize int) errorReply {
-	if errReply := c.ensureMemory(int64(planSize) * planEntryBytes); errReply != "" {
+	planBytes := int64(planSize) * planEntryBytes
+	if !c.Memory.CanEverCover(planBytes) {
+		return errLargePlan
+	}
+	if errReply := c.ensureMemory(planBytes); errReply != "" {
 		return errReply
 	}
 	c.plan = slices.Grow(c.plan[:0], planSize)

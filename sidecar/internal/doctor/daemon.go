@@ -255,7 +255,8 @@ func (d *daemon) checkRedis(c check) {
 		"The daemon's log names the tenant and the client."
 	isCrossGroup := func(r status.UnsupportedRequest) bool { return r.Kind == status.UnsupportedCrossGroup }
 	if slices.ContainsFunc(unsupported, isCrossGroup) {
-		fix += " If no transaction must be atomic across keys, as in a cache, set redis.split_transactions = true."
+		fix = "Set redis.split_transactions = true if no transaction must be atomic across keys, as in a cache. " +
+			"Keep Redis for any other unsupported commands."
 	}
 	c.warn(fix, "clients have sent unsupported commands in %s: %v", d.uptime(), unsupported)
 }

@@ -37,7 +37,8 @@ type CheckWatchResponse struct {
 }
 
 // Batch executes single-key commands and flushes in order. A refused command does not stop the
-// others. Result.Applied is false if a precondition failed and nothing was executed.
+// others. Result.Applied is false if a precondition failed and nothing was executed. A store that
+// has no room for the writes refuses the batch as a whole, even if it is not atomic.
 type Batch struct {
 	Header                 `cbor:"1,keyasint,omitzero"`
 	Returns[BatchResponse] `cbor:"-"`

@@ -2,7 +2,6 @@ package server
 
 import (
 	"context"
-	"slices"
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 	"github.com/coatcheck/coatcheck/sidecar/internal/tenant"
@@ -39,7 +38,9 @@ func IsBatchable(c command.Command) bool {
 // round trip. Commands on the same key keep their order, even in different buckets. Nil commands
 // are skipped.
 //
-// It charges the returned values to t until the caller calls release, and stops if they do not fit.
+// It charges the returned values to t until the caller calls release, and stops if they do not fit
+// or a store is full.
+//
 // The caller must execute the commands that were not attempted, one at a time and in order. That
 // preserves the order per key, because the attempted commands of a key always precede its others.
 func ExecuteBatches(executor command.Executor, t *tenant.Tenant, commands []command.Command) (outcomes []Outcome, release func()) {
@@ -55,7 +56,6 @@ func ExecuteBatches(executor command.Executor, t *tenant.Tenant, commands []comm
 			break
 		}
 	}
-	b.discardFullRejections()
 	return b.outcomes, b.memory.Release
 }
 
@@ -112,8 +112,8 @@ type batcher struct {
 	responseBytes    int64 // size of the values read so far
 }
 
-// executeWithinLimit executes one batch. It returns false if the response does not fit in memory,
-// in which case the batch was read-only and has had no effect.
+// executeWithinLimit executes one batch. It returns false if it leaves commands to the caller, because
+// a store was full or the response of a read-only batch does not fit in memory.
 func (b *batcher) executeWithinLimit(indexes []int) bool {
 	for {
 		c := b.buildCommand(indexes, max(1, b.memory.Capacity()-b.responseBytes))
@@ -121,8 +121,7 @@ func (b *batcher) executeWithinLimit(indexes []int) bool {
 		total := b.responseBytes + command.ResponseSize(c, r)
 		if err != nil || r.Reason != command.ResponseTooLarge {
 			b.responseBytes = total
-			b.recordOutcomes(indexes, c, r, err)
-			return true
+			return b.recordOutcomes(indexes, c, r, err)
 		}
 		if total > b.maxResponseBytes || b.memory.Ensure(total) != nil {
 			return false
@@ -145,7 +144,10 @@ func (b *batcher) buildCommand(indexes []int, maxResponseBytes int64) command.Co
 	return &command.Batch{Header: header, Commands: members}
 }
 
-func (b *batcher) recordOutcomes(indexes []int, c command.Command, r command.Result, err error) {
+// recordOutcomes returns false if a store was full. It rejects its part of a batch as a whole, including
+// deletes and writes that would fit by themselves, so those commands count as not attempted.
+func (b *batcher) recordOutcomes(indexes []int, c command.Command, r command.Result, err error) (hadRoom bool) {
+	hadRoom = true
 	batch, isBatch := c.(*command.Batch)
 	for k, i := range indexes {
 		outcome := Outcome{Attempted: true, Result: r, Err: err}
@@ -155,25 +157,11 @@ func (b *batcher) recordOutcomes(indexes []int, c command.Command, r command.Res
 		if isBatch && batch.Response.Errors != nil {
 			outcome.Err = batch.Response.Errors[k]
 		}
+		if outcome.Err == nil && outcome.Result.Reason == command.Full {
+			hadRoom = false
+			continue
+		}
 		b.outcomes[i] = outcome
 	}
-}
-
-// discardFullRejections leaves writes that found the store full to the caller, unless a later
-// command on the key was attempted. The store evicts only once for a batch, whereas it evicts and
-// retries for a single command.
-func (b *batcher) discardFullRejections() {
-	var overtaken [][]byte
-	for i, outcome := range slices.Backward(b.outcomes) {
-		if !outcome.Attempted {
-			continue
-		}
-		key := b.commands[i].Head().Key
-		isKey := func(other []byte) bool { return string(other) == string(key) }
-		if outcome.Err == nil && outcome.Result.Reason == command.Full && !slices.ContainsFunc(overtaken, isKey) {
-			b.outcomes[i] = Outcome{}
-			continue
-		}
-		overtaken = append(overtaken, key)
-	}
+	return hadRoom
 }

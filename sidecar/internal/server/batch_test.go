@@ -20,12 +20,12 @@ func (fullExecutor) Do(_ context.Context, c command.Command) (command.Result, er
 	return command.Result{Applied: true}, nil
 }
 
-func TestExecuteBatches_LeavesFullWritesToCallerUnlessOvertaken(t *testing.T) {
+func TestExecuteBatches_LeavesFullWritesToCaller(t *testing.T) {
 	a, b := command.Header{Key: []byte("a")}, command.Header{Key: []byte("b")}
 	commands := []command.Command{&command.Set{Header: a}, &command.Set{Header: b}, &command.Get{Header: a}}
 	outcomes, release := ExecuteBatches(fullExecutor{}, tenant.New("test", tenant.Limits{}), commands)
 	defer release()
-	for i, want := range []bool{true, false, true} {
+	for i, want := range []bool{false, false, false} {
 		if outcomes[i].Attempted != want {
 			t.Errorf("command %d: attempted = %v, want %v", i, outcomes[i].Attempted, want)
 		}

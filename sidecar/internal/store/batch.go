@@ -10,8 +10,10 @@ import (
 // maxBatchChunk is the number of commands that a non-atomic batch executes between yields.
 const maxBatchChunk = 1000
 
-// batch executes a batch. A large non-atomic batch is split into chunks. An atomic one is rejected
-// as a whole unless there is room for all of its writes.
+// batch executes a batch. A large non-atomic batch is split into chunks.
+//
+// A batch that has begun cannot be retried, so it is admitted or rejected as a whole. Its writes are
+// then exempt from the memory limits, and the store evicts afterwards for what they really added.
 func (s *Store) batch(c *command.Batch) command.Result {
 	properties := command.PropertiesOf(c)
 	if properties.ReturnsValue && properties.Mutates {
@@ -19,20 +21,7 @@ func (s *Store) batch(c *command.Batch) command.Result {
 			return command.RefuseSize(command.ResponseTooLarge, n)
 		}
 	}
-	owner := s.tenant(c.Keyspace.Tenant)
-	total, unevictable := s.estimateBatch(c, owner)
-	if properties.Atomic && !s.fitsClass(owner, unevictable) {
-		return s.outOfMemory(owner, unevictable)
-	}
-	mustEvict := total.bytes > 0 && (!s.total.fits(total) || !owner.usage.fits(total))
-	if mustEvict && properties.Atomic && !s.meetsPreconditions(c) {
-		return command.Result{}
-	}
-	// A batch that has begun cannot be retried, so it evicts in advance.
-	hasRoom := !mustEvict || s.newEvictor(&c.Header).makeRoom(total)
-	if properties.Atomic && !hasRoom {
-		return s.outOfMemory(owner, total)
-	}
+	need := s.estimateBatch(c)
 	size := maxBatchChunk
 	if properties.Atomic {
 		size = len(c.Commands)
@@ -44,15 +33,14 @@ func (s *Store) batch(c *command.Batch) command.Result {
 			break
 		}
 		to := min(from+size, len(c.Commands))
-		chunk := s.runBatchChunk(c, c.Commands[from:to], results[from:to], hasRoom, unevictable)
+		chunk := s.runBatchChunk(c, from, results[from:to], need)
 		if !chunk.Applied {
 			return chunk
 		}
 		r.Changed = r.Changed || chunk.Changed
-	}
-	if mustEvict && hasRoom {
-		// The estimate was too low if the victims included values that the batch replaces.
-		s.newEvictor(&c.Header).makeRoom(noDemand)
+		if need.total.bytes > 0 {
+			s.newEvictor(&c.Header).makeRoom(noDemand) // if it cannot, the next batch is not admitted
+		}
 	}
 	c.Response.Results = results
 	if n := command.ResponseSize(c, r); !properties.Mutates && c.ExceedsResponseLimit(n) {
@@ -69,50 +57,25 @@ func (s *Store) prepareBatch(c *command.Batch) {
 	}
 }
 
-// estimateBatch returns the memory that a batch may need, and that of its writes that may be unevictable.
-// The total omits writes that their class has no room for, because evicting for them would be futile.
-func (s *Store) estimateBatch(c *command.Batch, owner *tenant) (total, unevictable demand) {
-	total.class = command.EvictableValues
-	unevictable.class = command.UnevictableValues
-	var refusedBytes int64
-	added := make(addedBytes)
+// batchDemand is roughly the memory that a batch needs. It only decides whether the batch is admitted,
+// so it need not be exact; see docs/decisions/memory.md.
+type batchDemand struct{ total, unevictable demand }
+
+func (s *Store) estimateBatch(c *command.Batch) batchDemand {
+	sum := batchDemand{total: noDemand, unevictable: demand{class: command.UnevictableValues}}
 	for _, member := range c.Commands {
-		need := s.estimateGrowth(member, added)
-		total.bytes += need.bytes
-		if !need.class.IsUnevictable() {
-			continue
-		}
-		unevictable.bytes += need.bytes
-		if !s.fitsClass(owner, demand{class: unevictable.class, bytes: unevictable.bytes - refusedBytes}) {
-			refusedBytes += need.bytes
+		need := s.estimateDemand(member)
+		sum.total.bytes += need.bytes
+		if need.class.IsUnevictable() {
+			sum.unevictable.bytes += need.bytes
 		}
 	}
-	total.bytes -= refusedBytes
-	return total, unevictable
+	return sum
 }
 
-// addedBytes holds the bytes of data that the commands of a batch write to each key.
-type addedBytes map[writeTarget]int
-
-type writeTarget struct {
-	op       command.Op
-	class    command.MemoryClass // a write may be rejected in one class, and succeed in the other
-	keyspace command.Keyspace
-	key      string
-}
-
-// add counts the data of a command, and returns that of earlier ones with the same target.
-func (added addedBytes) add(c command.Command, class command.MemoryClass, data int) (earlier int, isRepeated bool) {
-	target := writeTarget{op: c.Op(), class: class, keyspace: c.Head().Keyspace, key: string(c.Head().Key)}
-	earlier, isRepeated = added[target]
-	added[target] = earlier + data
-	return earlier, isRepeated
-}
-
-// estimateGrowth returns by how much the next command of a batch may raise the memory usage, and in
-// which class. The overhead of a key and the spare capacity of a string are counted only once.
-func (s *Store) estimateGrowth(c command.Command, added addedBytes) demand {
-	data, memory := estimateWrite(c)
+// estimateDemand counts a write as if its key were new, unless it is a Set that replaces a value.
+func (s *Store) estimateDemand(c command.Command) demand {
+	_, memory := estimateWrite(c)
 	if memory == 0 {
 		return noDemand
 	}
@@ -121,45 +84,30 @@ func (s *Store) estimateGrowth(c command.Command, added addedBytes) demand {
 	defer sh.mu.Unlock()
 	old := sh.peekValue(c.Head())
 	need := demand{class: s.valueClass(false, old.deadlineOr(0)), bytes: memory}
-	if set, ok := c.(*command.Set); ok && !set.KeepTTL {
+	set, isSet := c.(*command.Set)
+	if !isSet {
+		return need
+	}
+	if !set.KeepTTL {
 		need.class = s.valueClass(set.Evictable, max(0, set.TTLMillis, set.At))
 	}
-	switch c.(type) {
-	case *command.Set, *command.Incr, *command.IncrFloat:
-		if old != nil {
-			return need.replacing(old)
-		}
-		if _, isRepeated := added.add(c, need.class, data); isRepeated {
-			need.bytes -= valueCost(len(c.Head().Key))
-		}
-	case *command.Append:
-		earlier, isRepeated := added.add(c, need.class, data)
-		switch {
-		case old != nil:
-			// The data counts even if it fits in the spare capacity, which the batch may discard.
-			need.bytes = int64(max(data, old.growth(earlier+data)-old.growth(earlier)))
-		case isRepeated:
-			need.bytes = int64(data)
-		}
-		need.bytes += int64(tailHeadroom(data)) // which a later append may allocate
-	case *command.HashSet, *command.HashIncr:
-		_, isRepeated := added.add(c, need.class, data)
-		if hashExists := isRepeated || old != nil && old.hash != nil; hashExists {
-			need.bytes -= valueCost(len(c.Head().Key)) + hashCost(0)
-		}
-	}
-	return need
+	return need.replacing(old)
 }
 
-// estimateAllocation returns how much memory a command may allocate. Its shard must be locked.
-func (s *Store) estimateAllocation(c command.Command) int64 {
-	data, memory := estimateWrite(c)
-	if c.Op() == command.OpAppend {
-		if old := s.shard(c.Head()).peekValue(c.Head()); old != nil {
-			return max(memory, int64(old.growth(data)))
-		}
+// admitBatch reports whether a batch may run, or else which demand cannot be met.
+func (e *evictor) admitBatch(need batchDemand) (unmet demand, isAdmitted bool) {
+	switch {
+	case need.total.bytes == 0:
+		return noDemand, true
+	case need.unevictable.bytes > 0 && !e.canMakeRoom(need.unevictable):
+		return need.unevictable, false
+	case !e.canMakeRoom(need.total):
+		return need.total, false
 	}
-	return memory
+	// The surplus may be locked or belong to other leaders. As in Redis, what earlier writes added must
+	// be evicted first, which Apply does before it retries.
+	anyWrite := demand{class: command.EvictableValues, bytes: 1}
+	return anyWrite, e.requester.usage.fits(anyWrite) && e.store.total.fits(anyWrite)
 }
 
 // estimateWrite returns how many bytes of data a command stores, and how much memory it may need if its
@@ -175,6 +123,7 @@ func estimateWrite(c command.Command) (data int, memory int64) {
 		data = len(c.Value)
 	case *command.IncrFloat:
 		data = len(c.Increment)
+		memory = maxFloatLen
 	case *command.Incr:
 	case *command.HashSet:
 		data = totalLen(c.Pairs)
@@ -214,41 +163,35 @@ func (s *Store) estimateResponseSize(c *command.Batch) (size int64) {
 	return size
 }
 
-// runBatchChunk executes commands atomically, unless a precondition of the batch fails.
-func (s *Store) runBatchChunk(
-	c *command.Batch, batch []command.Command, results []command.Result, hasRoom bool, unevictable demand,
-) command.Result {
+// runBatchChunk atomically executes one command for each of results, starting at index from, unless a
+// precondition of the batch fails or the batch is not admitted.
+func (s *Store) runBatchChunk(c *command.Batch, from int, results []command.Result, need batchDemand) command.Result {
+	batch := c.Commands[from : from+len(results)]
 	locked, unlock := lockShards(command.ShardsOf(batch...), s.tenantsOf(batch)...)
 	defer unlock()
 	setBatchTimes(c, batch)
-	if !s.meetsPreconditionsLocked(c) {
+	if !s.meetsPreconditions(c) {
 		return command.Result{}
 	}
-	// Concurrent commands may have filled the class while the batch evicted or waited for its shards.
-	if owner := s.tenant(c.Keyspace.Tenant); c.IsAtomic() && !s.fitsClass(owner, unevictable) {
-		return s.outOfMemory(owner, unevictable)
+	// Admission follows locking, so that batches that wait for each other do not count on the same room.
+	e := s.newEvictor(&c.Header)
+	if from == 0 {
+		if unmet, isAdmitted := e.admitBatch(need); !isAdmitted {
+			return s.outOfMemory(e.requester, unmet)
+		}
 	}
+	// A batch loses its exemption if others have filled the unevictable class while it yielded.
+	isExempt := from == 0 || e.canMakeRoom(demand{class: command.UnevictableValues})
 	changed := s.recordAtomically(locked, func() {
 		for i := range batch {
-			granted := memoryGrant{coversClass: c.IsAtomic()}
-			if hasRoom {
-				granted.bytes = s.estimateAllocation(batch[i])
-			}
-			results[i] = s.runLocked(batch[i], granted)
+			results[i] = s.runLocked(batch[i], isExempt)
 		}
 	})
 	return command.Result{Applied: true, Changed: changed}
 }
 
-// meetsPreconditions reports whether an atomic batch would run now.
+// meetsPreconditions reports whether a batch may run. The caller must have locked its shards.
 func (s *Store) meetsPreconditions(c *command.Batch) bool {
-	_, unlock := lockShards(command.ShardsOf(c.Commands...), s.tenantsOf(c.Commands)...)
-	defer unlock()
-	setBatchTimes(c, c.Commands)
-	return s.meetsPreconditionsLocked(c)
-}
-
-func (s *Store) meetsPreconditionsLocked(c *command.Batch) bool {
 	if c.IfAllAbsent && !s.allAbsent(c.Commands) {
 		return false
 	}
@@ -291,13 +234,13 @@ func (s *Store) allAbsent(batch []command.Command) bool {
 }
 
 // runLocked executes one command of a batch. The caller must have locked its shards.
-func (s *Store) runLocked(c command.Command, granted memoryGrant) command.Result {
+func (s *Store) runLocked(c command.Command, isExempt bool) command.Result {
 	switch op := c.Op(); {
 	case op.SingleKey():
 		sh := s.shard(c.Head())
-		sh.granted = granted
+		sh.isExempt = isExempt
 		r := handlers[op].singleKey(sh, c)
-		sh.granted = memoryGrant{}
+		sh.isExempt = false
 		return r
 	case op.Properties().Flushes:
 		s.tenant(c.Head().Keyspace.Tenant).flush(c)

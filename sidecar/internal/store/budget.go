@@ -98,9 +98,6 @@ func (u *usage) fits(d demand) bool {
 // exceedsLimit reports whether more than the limit is in use, including the lock reserve.
 func (u *usage) exceedsLimit() bool { return u.limit > 0 && u.bytes.Load() > u.limit }
 
-// fitsClass reports whether d is within the limit of its class, which eviction cannot raise.
-func (u *usage) fitsClass(d demand) bool { return u.limit == 0 || !u.budget(d).borrowsUnevictable(d) }
-
 // borrowsUnevictable reports whether d would take memory that sessions could never reclaim.
 func (b budget) borrowsUnevictable(d demand) bool {
 	return d.class.IsUnevictable() && b.unevictable > b.maxUnevictable()

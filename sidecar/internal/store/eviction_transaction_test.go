@@ -2,7 +2,6 @@ package store
 
 import (
 	"fmt"
-	"math/rand/v2"
 	"strings"
 	"testing"
 
@@ -49,7 +48,7 @@ func TestEviction_LeaderWithoutVictimsAcceptsATransaction(t *testing.T) {
 	}
 }
 
-func TestEviction_RejectedWriteOfABatchEvictsNothing(t *testing.T) {
+func TestEviction_RejectedBatchEvictsNothing(t *testing.T) {
 	fx := newFloodFixture(t, Limits{Total: floodLimit})
 	fx.fillUnevictable()
 	fx.flood("visitor", strings.Repeat("x", 1000))
@@ -57,11 +56,11 @@ func TestEviction_RejectedWriteOfABatchEvictsNothing(t *testing.T) {
 	batch := &command.Batch{Commands: []command.Command{
 		&command.Set{Header: forKey("cart"), Value: randomBytes(floodLimit / 8)},
 	}}
-	fx.applyBatch(batch)
+	r := fx.applyBatch(batch)
 	if lost := before - fx.store.total.bytes.Load(); lost != 0 {
 		t.Errorf("%d bytes were evicted", lost)
 	}
-	assertRejected(t, "write", batch.Response.Results[0], command.Full)
+	assertRejected(t, "write", r, command.Full)
 }
 
 func TestEviction_BatchThatAddsLittleEvictsLittle(t *testing.T) {
@@ -169,7 +168,7 @@ func TestEviction_BatchMakesRoomForAValueThatFitsOnlyCompressed(t *testing.T) {
 	}
 }
 
-func TestEviction_TransactionCountsTheOverheadOfAKeyOnce(t *testing.T) {
+func TestEviction_TransactionEvictsOnlyForWhatItAdds(t *testing.T) {
 	const writes = 200
 	const maxBytesPerWrite = 160 // enough for a field of a hash, but not for a key
 	increment := func(key string) command.Command {
@@ -206,21 +205,6 @@ func TestEviction_TransactionCountsTheOverheadOfAKeyOnce(t *testing.T) {
 			}
 		})
 	}
-}
-
-// Only the second append to each string allocates.
-func TestEviction_TransactionCountsTheSpareCapacityOfALaterAppend(t *testing.T) {
-	fx := newFloodFixture(t, Limits{Total: floodLimit, Compression: command.S2})
-	batch := &command.Batch{Atomic: true}
-	for i := range 64 {
-		header := forKey(fmt.Sprint("log", i))
-		fx.apply(&command.Set{Header: header})
-		fx.apply(&command.Append{Header: header, Value: make([]byte, floodLimit/150), MaxLength: floodLimit})
-		batch.Commands = append(batch.Commands,
-			&command.Append{Header: header, MaxLength: floodLimit},
-			&command.Append{Header: header, Value: []byte("x"), MaxLength: floodLimit})
-	}
-	assertRejected(t, "transaction", fx.applyBatch(batch), command.Full)
 }
 
 func TestEviction_BatchThatReplacesItsVictimsEndsWithinTheLimit(t *testing.T) {
@@ -284,46 +268,6 @@ func TestEviction_AppendsToCompressedStringsStayWithinTheQuota(t *testing.T) {
 	}
 }
 
-func TestEviction_TransactionGrowsNoMoreThanEstimated(t *testing.T) {
-	const size = 40_000
-	// A short string is copied, and the allocator rounds the copy up.
-	const maxRounding = maxContiguousLen / 8
-	header := forKey("target")
-	newAppend := func(n int) command.Command {
-		return &command.Append{Header: header, Value: make([]byte, n), MaxLength: 1 << 30}
-	}
-	writes := []command.Command{
-		&command.Delete{Header: header},
-		&command.Set{Header: header, Value: make([]byte, size)},
-		&command.Set{Header: header, Value: randomBytes(size)},
-		&command.Set{Header: header, Value: []byte("1")},
-		&command.Incr{Header: header, Delta: 1},
-		&command.HashSet{Header: header, Pairs: [][]byte{[]byte("data"), nil}},
-		&command.HashIncr{Header: header, Field: []byte("hits"), Delta: 1},
-		newAppend(0), newAppend(1), newAppend(size / 64), newAppend(size / 8), newAppend(size),
-	}
-	fx := newFloodFixture(t, Limits{Compression: command.S2})
-	rnd := rand.New(rand.NewPCG(5, 6))
-	for range 10_000 {
-		batch := &command.Batch{Atomic: true}
-		var chosen []int
-		for range 1 + rnd.IntN(5) {
-			i := rnd.IntN(len(writes))
-			chosen = append(chosen, i)
-			write := command.Clone(writes[i])
-			write.Head().Keyspace = fx.keyspace
-			batch.Commands = append(batch.Commands, write)
-		}
-		fx.store.prepareBatch(batch)
-		estimate, _ := fx.store.estimateBatch(batch, fx.store.tenant(fx.keyspace.Tenant))
-		before := fx.store.total.entryBytes()
-		fx.applyBatch(batch)
-		if growth := fx.store.total.entryBytes() - before; growth > estimate.bytes+maxRounding {
-			t.Fatalf("writes %v added %d bytes to %d, but the estimate was %d", chosen, growth, before, estimate.bytes)
-		}
-	}
-}
-
 // Whatever the estimate gets wrong, no transaction may add to a class that exceeds its limit.
 func TestEviction_NoTransactionGrowsAnOverfullClass(t *testing.T) {
 	const size = 40_000
@@ -367,8 +311,7 @@ func TestEviction_NoTransactionGrowsAnOverfullClass(t *testing.T) {
 	}
 }
 
-// The first write to each key is rejected, so the second one has to pay for the key.
-func TestEviction_BatchCountsAKeyInEachClass(t *testing.T) {
+func TestEviction_BatchOfBothClassesStaysWithinTheLimit(t *testing.T) {
 	fx := newFloodFixture(t, Limits{Total: floodLimit})
 	fx.fillUnevictable()
 	batch := &command.Batch{}
@@ -380,4 +323,81 @@ func TestEviction_BatchCountsAKeyInEachClass(t *testing.T) {
 	if !fx.store.total.fits(noDemand) {
 		t.Errorf("%d bytes are in use", fx.store.total.bytes.Load())
 	}
+}
+
+func TestEviction_TransactionWithALongFloatSucceedsAsAWhole(t *testing.T) {
+	fx := newFloodFixture(t, Limits{Total: floodLimit})
+	fx.flood("visitor", strings.Repeat("x", 1000))
+	batch := &command.Batch{Atomic: true, Commands: []command.Command{
+		&command.IncrFloat{Header: forKey("total"), Increment: []byte("1e4900")},
+	}}
+	fx.applyBatch(batch)
+	if len(fx.get("total")) < 4900 || !fx.store.total.fits(noDemand) {
+		t.Errorf("results = %+v; %d bytes are in use", batch.Response.Results, fx.store.total.bytes.Load())
+	}
+}
+
+func TestEviction_LeaderWithoutVictimsAcceptsTransactionsWithinABound(t *testing.T) {
+	fx := newFloodFixture(t, Limits{Total: floodLimit})
+	fx.flood("bot", strings.Repeat("x", 1000))
+	fx.store.OnShardChange(func(int, []byte) {}, func(int) bool { return false })
+	for i := range 100 {
+		fx.replaceAtomically(fmt.Sprint("cart", i), floodLimit/200)
+	}
+	fx.assertPercent("entries", 99, 101, command.ProbationarySessions, command.UnevictableValues)
+}
+
+// On a server, the excess may come from the writes of other leaders, which also evict for it.
+func TestEviction_BatchThatAddsNothingRunsInAnOverfullStore(t *testing.T) {
+	fx := newFloodFixture(t, Limits{Total: floodLimit})
+	fx.set("cart", "items", 0)
+	fx.fillUnevictable()
+	fx.flood("visitor", strings.Repeat("x", 1000))
+	fx.store.chargeReserved(fx.keyspace.Tenant, floodLimit/8)
+	before := fx.memoryStats().EvictedSessions
+	r := fx.applyBatch(&command.Batch{Atomic: true, Commands: []command.Command{
+		&command.Get{Header: forKey("cart")}, &command.Delete{Header: forKey("cart")},
+	}})
+	if evicted := fx.memoryStats().EvictedSessions - before; !r.Applied || evicted != 0 {
+		t.Errorf("result = %+v; %d sessions were evicted", r, evicted)
+	}
+}
+
+// Each batch fits by itself, and starts while the previous one yields.
+func TestEviction_InterleavedBatchesStopAtTheLimitOfTheirClass(t *testing.T) {
+	const limit, batches, keysPerBatch = 8 << 20, 4, 10 * maxBatchChunk
+	fx := newFloodFixture(t, Limits{Total: limit})
+	started := 0
+	var startBatch func() bool
+	startBatch = func() bool {
+		if started == batches {
+			return true
+		}
+		started++
+		batch := &command.Batch{Header: command.Header{Yield: startBatch}}
+		for i := range keysPerBatch {
+			batch.Commands = append(batch.Commands, &command.Set{Header: forKey(fmt.Sprint(started, ":", i))})
+		}
+		fx.applyBatch(batch)
+		return true
+	}
+	startBatch()
+	if used := fx.store.total.bytes.Load(); started != batches || used > limit*5/8 {
+		t.Errorf("%d batches took %d of %d bytes", started, used, limit)
+	}
+}
+
+// The estimate ignores the spare capacity that an append allocates, which is a quarter of the string.
+func TestEviction_TransactionOvershootsItsClassOnce(t *testing.T) {
+	fx := newFloodFixture(t, Limits{Total: floodLimit})
+	batch := &command.Batch{Atomic: true}
+	for i := range 16 {
+		header := forKey(fmt.Sprint("log", i))
+		fx.apply(&command.Set{Header: header})
+		fx.apply(&command.Append{Header: header, Value: make([]byte, floodLimit/35), MaxLength: floodLimit})
+		batch.Commands = append(batch.Commands, &command.Append{Header: header, Value: []byte("x"), MaxLength: floodLimit})
+	}
+	fx.applyBatch(batch)
+	fx.assertPercent("values", 50, 62, command.UnevictableValues)
+	assertRejected(t, "second transaction", fx.applyBatch(batch), command.Full)
 }

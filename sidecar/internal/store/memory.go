@@ -143,27 +143,10 @@ func (sh *shard) chargeLock(l *lock, cost int64) {
 	l.charged = cost
 }
 
-// memoryGrant is the room that a batch has made for one of its commands.
-type memoryGrant struct {
-	bytes       int64
-	coversClass bool // the batch has also checked the limit of the class
-}
-
-// fitsClass reports whether a write of a tenant is within the limits of its class.
-func (s *Store) fitsClass(t *tenant, d demand) bool {
-	return d.bytes <= 0 || s.total.fitsClass(d) && t.usage.fitsClass(d)
-}
-
 // fits reports whether a write is within the limits. Nothing is reserved, so concurrent commands
 // can overshoot a limit by their combined size.
 func (sh *shard) fits(d demand) bool {
-	switch {
-	case d.bytes <= 0:
-		return true
-	case d.bytes <= sh.granted.bytes: // even if a concurrent command has taken that room
-		return sh.granted.coversClass || sh.store.fitsClass(sh.tenant, d)
-	}
-	return sh.store.total.fits(d) && sh.tenant.usage.fits(d)
+	return d.bytes <= 0 || sh.isExempt || sh.store.total.fits(d) && sh.tenant.usage.fits(d)
 }
 
 func (sh *shard) outOfMemory(d demand) command.Result { return sh.store.outOfMemory(sh.tenant, d) }

@@ -265,9 +265,6 @@ func TestEviction_NotTriggeredByOversizedWritesOrReads(t *testing.T) {
 		},
 	} {
 		result := fx.apply(c)
-		if batch, ok := c.(*command.Batch); ok {
-			result = batch.Response.Results[0]
-		}
 		if commit, ok := c.(*command.SessionCommit); ok && !commit.Response.Released {
 			t.Error("the refused commit did not release its lock")
 		}

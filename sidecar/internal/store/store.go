@@ -77,7 +77,7 @@ type shard struct {
 	isIncidental bool     // see recordIncidentally
 	changed      bool     // the current command emitted a record
 
-	granted memoryGrant // to the current command
+	isExempt bool // the memory limits do not apply to the current command, whose batch was admitted
 
 	_ [64]byte // prevents false sharing between adjacent shards
 }

@@ -584,7 +584,7 @@ func (sh *shard) append(v *value, c *command.Append) command.Result {
 const maxContiguousLen = 1 << 10
 
 // tailHeadroom returns the spare capacity that a tail of n bytes gets when it grows: a quarter, rounded
-// up. It depends only on what was appended, so a batch can bound it without knowing the string.
+// up. It ignores the rest of the string, which may be compressed to a fraction of its length.
 func tailHeadroom(n int) int { return (n + 3) / 4 }
 
 // staysContiguous reports whether an append of n bytes copies the string.

@@ -107,7 +107,7 @@ func (s *Store) checkWatches(batch []command.Command) bool {
 		if !ok {
 			continue
 		}
-		s.runLocked(check, memoryGrant{})
+		s.runLocked(check, false)
 		if !check.Response.Unmodified {
 			return false
 		}

@@ -2,7 +2,8 @@
 
 // A page of a site whose store is full. It reads the cache entries ?keys, and writes those that are
 // missing. With ?user, it counts that user's requests in the session. The cache is on the Redis server
-// at ?redis if that is given.
+// at ?redis if that is given. With ?transaction, it writes the entries in one transaction to the Redis
+// server or endpoint at that address.
 
 declare(strict_types=1);
 
@@ -30,12 +31,25 @@ if (isset($_GET['user'])) {
 $count = increment_counter();
 session_write_close();
 
+if (isset($_GET['transaction'])) {
+    $transaction = new Redis();
+    $transaction->connect($_GET['transaction']);
+    $transaction->multi();
+    $set = $transaction->set(...);
+}
+
 $hits = 0;
 foreach (explode(',', $_GET['keys']) as $key) {
     if (is_string($get($key))) {
         $hits++;
     } else {
         $set($key, random_bytes(ENTRY_BYTES));
+    }
+}
+if (isset($transaction)) {
+    $replies = $transaction->exec();
+    if (!is_array($replies) || in_array(false, $replies, true)) {
+        throw new RuntimeException('The transaction failed: ' . $transaction->getLastError());
     }
 }
 respond(['n' => $count, 'hits' => $hits]);

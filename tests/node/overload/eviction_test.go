@@ -16,6 +16,8 @@ const (
 	fullStoreLimit  = 32 << 20
 	cacheEntryBytes = 3_800
 	sessionBytes    = 2_000
+
+	entriesPerTransaction = 25
 )
 
 // fullStore is a server with a limit of fullStoreLimit. Its methods act on the first n keys of their kind.
@@ -23,6 +25,8 @@ type fullStore interface {
 	// useCache reads entries, and writes those that are missing.
 	useCache(prefix string, n int) (hits int)
 	countCache(prefix string, n int) int
+	// writeInTransactions writes entries that nobody reads. n is a multiple of entriesPerTransaction.
+	writeInTransactions(prefix string, n int)
 	// createSessions writes new sessions. A login regenerates the ID of an earlier session.
 	createSessions(n, bytes int, isLogin bool)
 	readSessions(n int) (found int)
@@ -33,7 +37,8 @@ type fullStore interface {
 // countLogouts fills the cache with entries that nobody reads again, and then logs users in.
 func countLogouts(s fullStore) int {
 	const entries, users = 10_000, 10_000
-	s.useCache("page", entries)
+	s.useCache("page", entries/2)
+	s.writeInTransactions("fragment", entries/2)
 	s.endPhase()
 	s.createSessions(users, sessionBytes, true)
 	return users - s.readSessions(users)
@@ -77,7 +82,8 @@ func crawlBusySite(s fullStore) (logouts int, hitPercent float64) {
 	s.useCache("hot", hotEntries)
 	hits := 0
 	for round := range rounds {
-		s.useCache(fmt.Sprint("crawl", round), pagesPerRound)
+		s.useCache(fmt.Sprint("crawl", round), pagesPerRound/2)
+		s.writeInTransactions(fmt.Sprint("fragment", round), pagesPerRound/2)
 		if round == rounds/3 {
 			s.endPhase()
 		}
@@ -107,11 +113,29 @@ func TestEviction_CrawlerSparesActiveUsersAndHotCache(t *testing.T) {
 	})
 }
 
-type fullRedis struct{ conn *harness.Redis }
+// sendTransactions writes n cache entries with a TTL, as Laravel's putMany() does.
+func sendTransactions(t *testing.T, conn *harness.Redis, pace *harness.Pace, prefix string, n int) {
+	t.Helper()
+	for first := 0; first < n; first += entriesPerTransaction {
+		pace.Wait(entriesPerTransaction * cacheEntryBytes)
+		conn.Do("MULTI")
+		for i := range entriesPerTransaction {
+			conn.Do("SETEX", prefix+botID(first+i), "3600", string(randomBytes(cacheEntryBytes)))
+		}
+		if reply := conn.DoString("EXEC"); strings.Count(reply, "+OK") != entriesPerTransaction {
+			t.Fatalf("EXEC = %.400s", reply)
+		}
+	}
+}
+
+type fullRedis struct {
+	t    *testing.T
+	conn *harness.Redis
+}
 
 func startFullRedis(t *testing.T) fullRedis {
 	socket := harness.StartRedis(t, "--maxmemory", fmt.Sprint(fullStoreLimit), "--maxmemory-policy", "allkeys-lru")
-	return fullRedis{conn: harness.DialRedis(t, socket)}
+	return fullRedis{t: t, conn: harness.DialRedis(t, socket)}
 }
 
 // run sends a command for each key, and returns how many replies were 1.
@@ -130,6 +154,10 @@ func (r fullRedis) useCache(prefix string, n int) int {
 }
 
 func (r fullRedis) countCache(prefix string, n int) int { return r.run("EXISTS", prefix, n) }
+
+func (r fullRedis) writeInTransactions(prefix string, n int) {
+	sendTransactions(r.t, r.conn, nil, prefix, n)
+}
 
 func (r fullRedis) createSessions(n, bytes int, _ bool) {
 	r.run("SET", "session:", n, strings.Repeat("s", bytes), "EX", "3600")
@@ -151,7 +179,13 @@ type fullDaemon struct {
 }
 
 func forEachFullDaemon(t *testing.T, test func(*testing.T, *fullDaemon)) {
-	settings := fmt.Sprintf("data = 'DIR/data'\nmemory.limit = '%d'\n", fullStoreLimit)
+	settings := fmt.Sprintf(`
+data = 'DIR/data'
+resp = 'unix:DIR/resp'
+redis.split_transactions = true
+memory.limit = '%d'
+memory.eviction = 'volatile-lru'
+`, fullStoreLimit)
 	harness.ForEachPace(t, fullStoreLimit, func(t *testing.T, pace *harness.Pace) {
 		for _, restarts := range []bool{false, true} {
 			t.Run(fmt.Sprint("restarts=", restarts), func(t *testing.T) {
@@ -195,6 +229,10 @@ func (d *fullDaemon) useCache(prefix string, n int) int {
 
 func (d *fullDaemon) countCache(prefix string, n int) int {
 	return d.run(n, func(c *harness.Client, key string) bool { return c.MustCall("kv.get", "key", prefix+key) != nil })
+}
+
+func (d *fullDaemon) writeInTransactions(prefix string, n int) {
+	sendTransactions(d.t, d.Redis(), d.pace, prefix, n)
 }
 
 func (d *fullDaemon) createSessions(n, bytes int, isLogin bool) {

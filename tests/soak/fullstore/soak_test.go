@@ -56,6 +56,7 @@ func (t tally) String() string {
 type site struct {
 	pool    *harness.Pool
 	backend string // a query parameter, or empty
+	resp    string // the socket that receives transactions
 
 	mu     sync.Mutex
 	counts [users]int // of each user's requests, as last stored in the session
@@ -63,9 +64,9 @@ type site struct {
 }
 
 // startSite starts a site, and fills its store with pages that nobody reads again.
-func startSite(t *testing.T, ini []string, backend string) *site {
+func startSite(t *testing.T, ini []string, backend, resp string) *site {
 	const pageBytes, batch = 3800, 100
-	s := &site{pool: harness.StartPool(t, harness.NewDir(t), harness.PoolConfig{Ini: ini}), backend: backend}
+	s := &site{pool: harness.StartPool(t, harness.NewDir(t), harness.PoolConfig{Ini: ini}), backend: backend, resp: resp}
 	for range limit / pageBytes / batch {
 		_, err := s.request(rand.Text(), newKeys(batch))
 		harness.Must(t, err)
@@ -88,9 +89,14 @@ func (s *site) request(session string, keys []string, query ...string) (*harness
 	return response, nil
 }
 
-// serve sends one request of the crawler, and one of a user.
+// serve sends one request of the crawler, and one of a user. Every other request of the crawler writes
+// its pages in a transaction.
 func (s *site) serve(user int, hotKeys, pages []string) error {
-	if _, err := s.request(rand.Text(), pages); err != nil {
+	var query []string
+	if user%2 == 0 {
+		query = append(query, "transaction="+s.resp)
+	}
+	if _, err := s.request(rand.Text(), pages, query...); err != nil {
 		return err
 	}
 	response, err := s.request(fmt.Sprint("user", user), hotKeys, fmt.Sprint("user=user", user))
@@ -146,11 +152,12 @@ func TestSoak_AtMemoryLimit(t *testing.T) {
 	harness.Must(t, err)
 	period := duration / periods
 
-	cluster := harness.StartCluster(t, fmt.Sprintf("memory.limit = '%d'\n", limit))
-	agent := cluster.StartAgent(harness.SocketGroupSetting())
-	subject := startSite(t, append(agent.SessionIni(), "coatcheck.label_key=user"), "")
+	cluster := harness.StartCluster(t, fmt.Sprintf("memory.limit = '%d'\nmemory.eviction = 'allkeys-lru'\n", limit))
+	agent := cluster.StartAgent("resp = 'unix:DIR/resp'\nredis.split_transactions = true\n" + harness.SocketGroupSetting())
+	ini := append(agent.SessionIni(), "coatcheck.label_key=user", "extension=igbinary", "extension=redis")
+	subject := startSite(t, ini, "", agent.Path("resp"))
 	redis := harness.StartLRURedis(t, limit)
-	control := startSite(t, harness.RedisSessionIni(redis), "redis="+redis)
+	control := startSite(t, harness.RedisSessionIni(redis), "redis="+redis, redis)
 
 	var traffic sync.WaitGroup
 	t.Cleanup(traffic.Wait)

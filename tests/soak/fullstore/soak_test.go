@@ -164,6 +164,7 @@ func TestSoak_AtMemoryLimit(t *testing.T) {
 	for browser := range browsers {
 		traffic.Go(func() { browse(t, browser, subject, control) })
 	}
+	requests := 0
 	for n := 0; n < periods && !t.Failed(); n++ {
 		periodEnd := time.After(period)
 		<-time.After(period / 2)
@@ -182,11 +183,15 @@ func TestSoak_AtMemoryLimit(t *testing.T) {
 
 		got, want := subject.resetTally(), control.resetTally()
 		t.Logf("period %d: %v; Redis: %v", n, got, want)
+		requests += got.requests
 		if got.logouts != 0 {
 			t.Errorf("period %d: %d active users were logged out or lost a write", n, got.logouts)
 		}
 		if got.hitPercent() < want.hitPercent()-maxHitDeficit {
 			t.Errorf("period %d: the hot cache hit %.1f%% of the time, and %.1f%% with Redis", n, got.hitPercent(), want.hitPercent())
 		}
+	}
+	if requests < 2*users && !t.Failed() {
+		t.Errorf("%d users sent only %d requests, so a logout could go unnoticed; raise SOAK_DURATION", users, requests)
 	}
 }

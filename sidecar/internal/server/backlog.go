@@ -38,17 +38,19 @@ func (b *backlog) grow() bool {
 func (b *backlog) size() int64 { return int64(len(b.chunks)) * backlogChunkSize }
 
 // fill appends the input from r until a read fails or the quota is exhausted. It need not report a
-// failed connection, because the connection's next read or write fails too.
-func (b *backlog) fill(r io.Reader) {
+// failed connection, because the connection's next read or write fails too. It calls onChunk after
+// each complete chunk.
+func (b *backlog) fill(r io.Reader, onChunk func()) {
 	b.isFull = false
 	for b.grow() {
 		last := len(b.chunks) - 1
 		chunk := b.chunks[last]
-		n, err := r.Read(chunk[len(chunk):cap(chunk)])
+		n, err := io.ReadFull(r, chunk[len(chunk):cap(chunk)])
 		b.chunks[last] = chunk[:len(chunk)+n]
 		if err != nil {
 			return
 		}
+		onChunk()
 	}
 	b.isFull = true
 }
@@ -89,7 +91,8 @@ func (c *Conn) startBacklogReader() (stop func()) {
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		c.backlog.fill(c.nc)
+		// A client that is still sending over a slow link has not stalled.
+		c.backlog.fill(c.nc, func() { c.nc.SetWriteDeadline(time.Now().Add(c.timeout)) })
 		if c.backlog.isFull && c.backlog.size() > 0 {
 			// Disconnect before the client's own write times out. phpredis would then keep the connection,
 			// and take the unread replies for those of its next commands.

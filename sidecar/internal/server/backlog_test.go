@@ -12,7 +12,7 @@ func TestBacklog_LeavesQuotaForOtherClients(t *testing.T) {
 	quota := &tenant.New("test", tenant.Limits{InputBuffer: limit}).InputBuffer
 	for i, want := range []int64{limit / 2, limit / 4, 0} {
 		b := backlog{quota: quota}
-		b.fill(bytes.NewReader(make([]byte, limit)))
+		b.fill(bytes.NewReader(make([]byte, limit)), func() {})
 		if b.size() != want || !b.isFull {
 			t.Errorf("backlog %d has %d bytes (full: %v), want it full at %d", i, b.size(), b.isFull, want)
 		}

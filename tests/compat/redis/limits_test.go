@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/coatcheck/coatcheck/tests/internal/harness"
+	"github.com/coatcheck/coatcheck/tools/dev/check"
 )
 
 // Connection and memory limits are tested in tests/node/overload.
@@ -163,5 +164,34 @@ func TestLimits_TransactionBeyondOutputBuffer(t *testing.T) {
 	reply := c.Transact(strings.Fields("DEL" + strings.Repeat(" k", 20_000))...)
 	if !strings.Contains(reply, "-LIMIT") || !strings.Contains(reply, "limits.output_buffer") {
 		t.Errorf("got %s, want LIMIT with the setting", reply)
+	}
+}
+
+// The link is so slow that the first reply stays unread for longer than the write timeout of 10 s.
+func TestLimits_SlowPipelineIsServed(t *testing.T) {
+	check.Slow(t)
+	t.Parallel()
+	const writes, interval = 48, 250 * time.Millisecond
+	large := strings.Repeat("x", 2<<20)
+	clients := map[string]*client{"redis": dial(t, harness.StartRedis(t)), "coatcheck": dial(t, startEndpoint(t).resp)}
+	for _, c := range clients {
+		c.Do("SET", "large", large)
+		c.Send(harness.Command("GET", "large"))
+	}
+	for range writes {
+		time.Sleep(interval)
+		for _, c := range clients {
+			c.Send(harness.Command("SET", "small", large[:16<<10]))
+		}
+	}
+	for name, c := range clients {
+		if c.Reply().Text != large {
+			t.Errorf("%s: GET did not return the value", name)
+		}
+		for range writes {
+			if reply := c.Reply(); reply.Text != "OK" {
+				t.Fatalf("%s: SET returned %v", name, reply)
+			}
+		}
 	}
 }

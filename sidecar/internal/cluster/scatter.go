@@ -13,6 +13,7 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/membership"
 	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/routing"
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
+	"github.com/coatcheck/coatcheck/sidecar/internal/store"
 )
 
 // subrequest is one leader's share of a command that spans groups.
@@ -45,7 +46,7 @@ func (ex *Executor) splitByLeader(c command.Command, shards command.ShardSet) []
 	})
 	for _, sub := range subrequests {
 		if batch, ok := sub.cmd.(*command.Batch); ok {
-			sub.narrowBatch(batch)
+			sub.narrowBatch(batch, shards)
 		} else {
 			sub.cmd.Head().ShardFilter = &sub.shards
 		}
@@ -54,14 +55,18 @@ func (ex *Executor) splitByLeader(c command.Command, shards command.ShardSet) []
 }
 
 // narrowBatch reduces the subrequest's clone of a batch to the commands in its shards. They are
-// shared with the original batch, which thereby receives their responses.
-func (sub *subrequest) narrowBatch(batch *command.Batch) {
+// shared with the original batch, which thereby receives their responses. pending holds the shards of
+// all concurrent subrequests.
+func (sub *subrequest) narrowBatch(batch *command.Batch, pending command.ShardSet) {
 	all := batch.Commands
 	batch.Commands = nil
 	for i, c := range all {
-		if sub.shards.Has(command.ShardOfKey(c.Head().Key)) {
+		switch shard := command.ShardOfKey(c.Head().Key); {
+		case sub.shards.Has(shard):
 			batch.Commands = append(batch.Commands, c)
 			sub.batchIndexes = append(sub.batchIndexes, i)
+		case pending.Has(shard):
+			batch.BytesElsewhere += int64(store.WriteSize(c))
 		}
 	}
 }

@@ -50,6 +50,9 @@ type Batch struct {
 	// AtomicPerGroup makes a cluster execute each replication group's commands as an Atomic batch. The
 	// batch must not contain a flush or a CheckWatch, or both mutate and return values.
 	AtomicPerGroup bool `cbor:"4,keyasint,omitzero"`
+	// BytesElsewhere is roughly what other leaders are writing for the same request. They all see the
+	// same free memory, so each must leave room for the others.
+	BytesElsewhere int64 `cbor:"5,keyasint,omitzero"`
 	// Commands are encoded after the batch. Each receives its own Response.
 	Commands []Command `cbor:"-"`
 }

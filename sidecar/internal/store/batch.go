@@ -70,6 +70,9 @@ func (s *Store) estimateBatch(c *command.Batch) batchDemand {
 			sum.unevictable.bytes += need.bytes
 		}
 	}
+	if sum.unevictable.bytes > 0 {
+		sum.unevictable.bytes += c.BytesElsewhere
+	}
 	return sum
 }
 
@@ -167,14 +170,17 @@ func (s *Store) estimateResponseSize(c *command.Batch) (size int64) {
 // precondition of the batch fails or the batch is not admitted.
 func (s *Store) runBatchChunk(c *command.Batch, from int, results []command.Result, need batchDemand) command.Result {
 	batch := c.Commands[from : from+len(results)]
+	e := s.newEvictor(&c.Header)
+	if need.unevictable.bytes > 0 {
+		e.requester.admissionMu.Lock()
+		defer e.requester.admissionMu.Unlock()
+	}
 	locked, unlock := lockShards(command.ShardsOf(batch...), s.tenantsOf(batch)...)
 	defer unlock()
 	setBatchTimes(c, batch)
 	if !s.meetsPreconditions(c) {
 		return command.Result{}
 	}
-	// Admission follows locking, so that batches that wait for each other do not count on the same room.
-	e := s.newEvictor(&c.Header)
 	if from == 0 {
 		if unmet, isAdmitted := e.admitBatch(need); !isAdmitted {
 			return s.outOfMemory(e.requester, unmet)

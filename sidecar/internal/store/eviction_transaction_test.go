@@ -2,7 +2,9 @@ package store
 
 import (
 	"fmt"
+	"slices"
 	"strings"
+	"sync"
 	"testing"
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
@@ -400,4 +402,26 @@ func TestEviction_TransactionOvershootsItsClassOnce(t *testing.T) {
 	fx.applyBatch(batch)
 	fx.assertPercent("values", 50, 62, command.UnevictableValues)
 	assertRejected(t, "second transaction", fx.applyBatch(batch), command.Full)
+}
+
+// The transactions lock different shards, and each adds its value long after it was admitted.
+func TestEviction_ConcurrentTransactionsDoNotCountOnTheSameRoom(t *testing.T) {
+	fx := newFloodFixture(t, Limits{Total: floodLimit})
+	start := make(chan struct{})
+	var transactions sync.WaitGroup
+	for i := range 4 {
+		header := command.Header{Keyspace: fx.keyspace, Key: fmt.Append(nil, "key", i), Now: fx.now}
+		batch := &command.Batch{Header: header, Atomic: true}
+		batch.Commands = slices.Repeat([]command.Command{&command.Delete{Header: header}}, 200_000)
+		batch.Commands = append(batch.Commands, &command.Set{Header: header, Value: randomBytes(floodLimit / 3)})
+		transactions.Go(func() {
+			<-start
+			fx.store.Apply(batch)
+		})
+	}
+	close(start)
+	transactions.Wait()
+	if used := fx.store.total.classBytes[command.UnevictableValues].Load(); used < floodLimit/3 || used > floodLimit/2 {
+		t.Errorf("unevictable values use %d of %d bytes, want one transaction's", used, floodLimit)
+	}
 }

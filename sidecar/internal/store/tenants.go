@@ -2,6 +2,7 @@ package store
 
 import (
 	"maps"
+	"sync"
 	"sync/atomic"
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
@@ -14,6 +15,10 @@ type tenant struct {
 	name   string
 	usage  usage
 	shards [command.Shards]shard
+
+	// admissionMu keeps batches from counting on the same room for unevictable values, which eviction
+	// would then take from the sessions. It is locked before any shard.
+	admissionMu sync.Mutex
 
 	// oldestUse holds, for each class and shard, the lowest session.usedUntil, or 0. Eviction can
 	// thus select a shard without locking all of them.

@@ -228,3 +228,28 @@ func TestSplitTransactions_CountOnceWhileServersAreKilled(t *testing.T) {
 		t.Errorf("the counters range from %d to %d", slices.Min(counts), slices.Max(counts))
 	}
 }
+
+// Each leader's part fits in the half of the limit that unevictable values may use, but the whole would
+// take the memory of the sessions.
+func TestSplitTransactions_LeadersDoNotCountOnTheSameRoom(t *testing.T) {
+	check.Slow(t)
+	const limit, valueSize = 16 << 20, 200 << 10
+	cluster := harness.StartCluster(t, "memory.limit = '16MiB'")
+	cluster.AwaitBalance()
+	_, c := startAgentEndpoint(t, cluster, splitEnabled)
+	ctx := t.Context()
+	value := make([]byte, valueSize)
+	rand.Read(value)
+	requireWithinHalf := func(name string, err error) {
+		if stored := c.DBSize(ctx).Val() * valueSize; err == nil || stored > limit/2 {
+			t.Fatalf("%s stored %d of %d bytes: %v", name, stored, limit, err)
+		}
+	}
+	var pairs []any
+	_, err := transactOnKeys(c, func(p goredis.Pipeliner, key string) {
+		p.Set(ctx, key, value, 0)
+		pairs = append(pairs, key, value)
+	})
+	requireWithinHalf("EXEC", err)
+	requireWithinHalf("MSET", c.MSet(ctx, pairs...).Err())
+}

@@ -137,7 +137,7 @@ func (e *Engine) applyByGroup(c *command.Batch, groups []*gate) (command.Result,
 	results := make([]command.Result, len(c.Commands))
 	var responseBytes int64
 	for _, g := range groups {
-		share := &command.Batch{Header: c.Header, Atomic: c.AtomicPerGroup}
+		share := &command.Batch{Header: c.Header, Atomic: c.AtomicPerGroup, BytesElsewhere: c.BytesElsewhere}
 		for _, i := range indexes[g.index] {
 			share.Commands = append(share.Commands, c.Commands[i])
 		}

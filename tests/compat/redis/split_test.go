@@ -175,6 +175,10 @@ func TestSplitTransactions_FullStoreReportsPartialExecution(t *testing.T) {
 	if got := dial(t, e.resp).DoString("EXISTS", "a", "b"); got != ":0" {
 		t.Errorf("EXISTS = %s, want only the DEL to have been applied", got)
 	}
+	harness.Must(t, c.Set(ctx, "b", tooLarge[:1000], 0).Err()) // so that replacing it needs no room
+	if err := c.MSet(ctx, "b", 2, "a", tooLarge).Err(); !goredis.HasErrorPrefix(err, "PARTIAL") || c.Get(ctx, "b").Val() != "2" {
+		t.Errorf("MSET with one part executed: got %v, want PARTIAL", err)
+	}
 }
 
 func TestSplitTransactions_CountOnceWhileServersAreKilled(t *testing.T) {

@@ -450,7 +450,11 @@ func (c *conn) executeCall(req *call) ([]command.Result, errorReply) {
 	case len(req.cmds) == 0:
 		return nil, ""
 	case len(req.cmds) > 1 || req.ifAllAbsent:
-		return c.executeBatch(&command.Batch{Commands: req.cmds, IfAllAbsent: req.ifAllAbsent})
+		results, errReply := c.executeBatch(&command.Batch{Commands: req.cmds, IfAllAbsent: req.ifAllAbsent})
+		if errReply == "" && isPartlyExecuted(results) {
+			errReply = partialError(results)
+		}
+		return results, errReply
 	}
 	var errReply errorReply
 	c.single[0], errReply = c.do(req.cmds[0])

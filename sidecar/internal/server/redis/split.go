@@ -93,19 +93,19 @@ func isBatchRejection(r command.Result) bool {
 	return r.Reason == command.WriteTooLarge || r.Reason == command.Full
 }
 
-// isPartlyExecuted reports whether some groups have executed their parts of a split transaction,
-// while others have rejected theirs.
+// isPartlyExecuted reports whether some groups have executed their parts of a split transaction or
+// an MSET, while others have rejected theirs.
 func isPartlyExecuted(results []command.Result) bool {
 	wasExecuted := func(r command.Result) bool { return !isBatchRejection(r) }
 	return slices.ContainsFunc(results, wasExecuted) && slices.ContainsFunc(results, isBatchRejection)
 }
 
-// partialError returns the error of a call in a partly executed transaction, if a group rejected it.
+// partialError returns the error of a call in a partly executed batch, if a group rejected it.
 // Clients throw the first error, and its usual prefix would say that nothing was executed.
 func partialError(results []command.Result) errorReply {
 	i := slices.IndexFunc(results, isBatchRejection)
 	if i < 0 {
 		return ""
 	}
-	return "PARTIAL the transaction was executed in some replication groups, but rejected in others: " + resultError(&results[i])
+	return "PARTIAL some of the writes were executed, but others were rejected: " + resultError(&results[i])
 }

@@ -2,7 +2,7 @@ name: Long tests
 
 on:
   schedule:
-    - cron: 17 3 * * 1
+    - cron: 17 3 * * *
   workflow_dispatch:
 
 permissions:

@@ -7,43 +7,51 @@
 #   tools/ci/test-all.sh table       prints the table
 #
 # Results and logs are kept in bin/results, so an interrupted run resumes with the step that it was in.
-# The exit status is 0 only if every step has passed.
+# The exit status is 0 only if every step has passed. SOAK_DURATION lengthens the step `soak`.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
-PATH=$PWD/bin/toolchain:$PATH # see the Makefile
 
 readonly RESULTS=bin/results
+readonly LOCK_DIR=${XDG_CACHE_HOME:-$HOME/.cache}/coatcheck
+readonly SOAK_HOURS=${SOAK_DURATION:-1h}
 
 # These would make a step run only a part of its suite, or other code, or ignore its failures.
 unset MAKEFLAGS MFLAGS TEST ONLY PLATFORMS FUZZTIME SOAK_DURATION CLUSTER_SEED UPDATE_GOLDEN \
     COATCHECK_DAEMON COATCHECK_TEST_DAEMON COATCHECK_TEST_SUITE COATCHECK_DEB_CHROOT MODULES_DIR
 
-# Each step, and the components that it runs. Those most likely to find a defect come first. All but
-# lint and clean-root are suites of test.sh; `memory` is left out because `all-memory` includes it.
-readonly STEP_TABLE='
+# The tables list each step, and the components whose change outdates it. All steps but lint are suites
+# of test.sh; `memory` is left out because `all-memory` includes it.
+#
+# A long step must pass once for each version, and again only if its subject changes.
+readonly LONG_TABLE='
+matrix         version extension packages
+chaos-cluster  version cluster
+chaos          version journal
+soak-limit     version eviction
+seeds          version replication
+all-memory     version extension
+arm64          version extension
+docker         version packaging
+fresh          version installation
+soak           version
+'
+
+# The gate must pass on the final product code, so it runs last.
+readonly GATE_TABLE='
 lint           repository
 race           daemon
-agents         daemon extension packages
 deb            daemon extension packages packaging
 release        daemon extension packages packaging
-matrix         daemon extension packages
-seeds          replication
-chaos-cluster  daemon extension
-chaos          daemon extension
-soak           daemon extension packages
-soak-limit     daemon extension
-full           daemon extension packages packaging
-all-memory     daemon extension
-fuzz           daemon extension
 browser        daemon extension packaging
 apps           daemon extension packages
-portable       daemon extension packages
-arm64          daemon extension
 kubernetes     daemon packaging
-docker         daemon extension packaging
-fresh          daemon extension packages packaging
-clean-root     daemon extension packages packaging
+full           daemon extension packages packaging
+agents         daemon extension packages
+portable       daemon extension packages
+fuzz           daemon extension
 '
+
+readonly STEP_TABLE=$LONG_TABLE$GATE_TABLE
 
 die() {
     printf 'test-all: %s\n' "$1" >&2
@@ -61,16 +69,16 @@ list_paths() {
         extension) echo phpext-shim ;;
         packages) echo composer ;;
         packaging) printf '%s\n' docker tools/packaging tools/demo ;;
-        replication)
-            printf '%s\n' go.mod go.sum
-            # The packages that the simulation imports or, without Go, all of them.
-            go list -deps -test -f '{{if and .Module .Module.Main}}:(glob){{.Dir}}/*.go{{end}}' \
-                ./sidecar/internal/cluster/replica || echo sidecar
-            ;;
+        version) printf '%s\n' VERSION go.mod ;;
+        replication) echo sidecar/internal/cluster/replica ;;
+        cluster) echo sidecar/internal/cluster ;;
+        journal) echo sidecar/internal/journal ;;
+        eviction) printf '%s\n' 'sidecar/*/eviction*.go' sidecar/internal/store/{batch,budget,memory}.go ;;
+        installation) printf '%s\n' Makefile tools/dev tools/demo ;;
     esac
 }
 
-# has_changed STEP COMMIT succeeds if the code that the step runs has changed since the commit. Tests
+# has_changed STEP COMMIT succeeds if one of the step's components has changed since the commit. Tests
 # and documentation do not count, except for lint, which reads every file.
 has_changed() {
     local component
@@ -112,7 +120,7 @@ print_table() {
 execute_step() {
     case $1 in
         lint) make lint ;;
-        clean-root) COATCHECK_TEST_SUITE=full tests/dist/fresh/run.sh --root bookworm ;;
+        soak) CI='' SOAK_DURATION=$SOAK_HOURS make test SUITE=soak ;;
         *) CI='' make test SUITE="$1" ;;
     esac
 }
@@ -132,8 +140,9 @@ run_step() {
     [[ $(describe_checkout) == "$commit" ]] || die 'results belong to a commit: commit or remove your changes first'
     printf '=== %s: running; the log is %s\n' "$step" "$log"
     echo "$commit 0 interrupted" >"$RESULTS/$step"
-    # In a subshell, so that the table of an interrupted run does not go to the log.
-    (execute_step "$step") >"$log" 2>&1 </dev/null || result=FAILED
+    # In a subshell, so that the table of an interrupted run does not go to the log. A process that
+    # outlives the step must not inherit the lock.
+    (execute_step "$step") >"$log" 2>&1 </dev/null 9<&- || result=FAILED
     # The unprivileged user of `fresh` is expected to skip the tests that need root.
     if [[ $result == passed && $step != fresh ]]; then
         reasons=$(list_skip_reasons "$log" | paste -s -d ';' -)
@@ -151,8 +160,12 @@ fi
 for step; do
     [[ -n $(list_components "$step") ]] || die "unknown step: $step (available: $(list_steps | xargs))"
 done
+[[ $SOAK_HOURS =~ ^[1-9][0-9]*h$ ]] || die "SOAK_DURATION is $SOAK_HOURS: it must be a whole number of hours, such as 2h"
 
-mkdir -p "$RESULTS"
+mkdir -p "$RESULTS" "$LOCK_DIR"
+# Steps that share the cores fail for lack of time, even if they belong to different checkouts.
+exec 9<"$LOCK_DIR"
+flock -n 9 || die 'another run is in progress on this machine: wait until it has ended'
 trap 'print_table || true; exit 130' INT TERM
 if (($# > 0)); then
     for step; do run_step "$step"; done

@@ -23,17 +23,16 @@ type candidate struct {
 
 func newCandidate(t *testing.T) candidate {
 	check.RequireProgram(t, "git")
+	t.Setenv("XDG_CACHE_HOME", t.TempDir()) // these tests may run as a step, while its run holds the lock
+	t.Setenv("SOAK_DURATION", "")
 	c := candidate{T: t, dir: t.TempDir()}
 	writeFiles(t, c.dir, map[string]string{
-		".gitignore":                            "/bin/\n",
-		"Makefile":                              "test:\n\t./step $(SUITE)\nlint:\n\t./step lint\n",
-		"step":                                  stepScript,
-		"bin/executed":                          "",
-		"go.mod":                                "module example\n",
-		"sidecar/internal/cluster/replica/a.go": "package replica\n",
-		"tools/ci/test.sh":                      readScript(t, "test.sh"),
-		"tools/ci/test-all.sh":                  readScript(t, "test-all.sh"),
-		"tests/dist/fresh/run.sh":               "#!/bin/sh\n./step clean-root\n",
+		".gitignore":           "/bin/\n",
+		"Makefile":             "test:\n\t./step $(SUITE)\nlint:\n\t./step lint\n",
+		"step":                 stepScript,
+		"bin/executed":         "",
+		"tools/ci/test.sh":     readScript(t, "test.sh"),
+		"tools/ci/test-all.sh": readScript(t, "test-all.sh"),
 	})
 	c.mustRun("git init -q")
 	c.commit(nil)
@@ -78,7 +77,7 @@ func TestAll_RunsEverySuite(t *testing.T) {
 	c := newCandidate(t)
 	_, executed := c.testAll("", 0)
 	suites := regexp.MustCompile(`(?m)^  (\S+)`).FindAllStringSubmatch(c.mustRun("tools/ci/test.sh list"), -1)
-	want := []string{"lint", "clean-root"}
+	want := []string{"lint"}
 	for _, suite := range suites {
 		if suite[1] != "memory" { // part of all-memory
 			want = append(want, suite[1])
@@ -95,20 +94,20 @@ func TestAll_ContinuesAfterFailureAndResumes(t *testing.T) {
 	check.Slow(t)
 	c := newCandidate(t)
 	writeFiles(t, c.dir, map[string]string{
-		"bin/race":  "exit 1",
-		"bin/fuzz":  "tools/ci/test.sh packages", // which needs a command that is not on the PATH
-		"bin/fresh": "kill -TERM 0",
+		"bin/race":     "exit 1",
+		"bin/seeds":    "tools/ci/test.sh packages", // which needs a command that is not on the PATH
+		"bin/portable": "kill -TERM 0",
 	})
 	c.commit(map[string]string{"tools/ci/test.sh": strings.Replace(readScript(t, "test.sh"), "require phpunit", "require no-phpunit", 1)})
 	output, _ := c.testAll("", 130)
 	c.checkRow(output, "race", "FAILED")
 	c.checkRow(output, "deb", "passed")
-	c.checkRow(output, "fuzz", "not run: no-phpunit is not installed.*")
-	c.checkRow(output, "fresh", "interrupted")
+	c.checkRow(output, "seeds", "not run: no-phpunit is not installed.*")
+	c.checkRow(output, "portable", "interrupted")
 
-	c.mustRun("rm bin/race bin/fuzz bin/fresh")
+	c.mustRun("rm bin/race bin/seeds bin/portable")
 	_, executed := c.testAll("", 0)
-	if want := []string{"race", "fuzz", "fresh", "clean-root"}; !slices.Equal(executed, want) {
+	if want := []string{"seeds", "race", "portable", "fuzz"}; !slices.Equal(executed, want) {
 		t.Errorf("resumed with %v, want %v", executed, want)
 	}
 	if _, executed = c.testAll("deb", 0); !slices.Equal(executed, []string{"deb"}) {
@@ -127,6 +126,9 @@ func TestAll_RepeatsStepsThatRunChangedCode(t *testing.T) {
 		{file: "composer/client/src/Client.php", repeated: "matrix", kept: "race"},
 		{file: "phpext-shim/coatcheck.c", repeated: "all-memory", kept: "race"},
 		{file: "sidecar/cmd/main.go", repeated: "race", kept: "seeds"},
+		{file: "sidecar/internal/store/eviction.go", repeated: "soak-limit", kept: "soak"},
+		{file: "tools/dev/install.sh", repeated: "fresh", kept: "soak"},
+		{file: "VERSION", repeated: "soak"},
 		{file: "sidecar/internal/cluster/replica/b.go", repeated: "seeds"},
 	} {
 		c.commit(map[string]string{change.file: "package replica\n"})
@@ -143,6 +145,28 @@ func TestAll_IgnoresSelectionOfTests(t *testing.T) {
 	writeFiles(t, c.dir, map[string]string{"bin/race": `test -n "$TEST"`})
 	output, _ := run(t, c.dir, "MAKEFLAGS=i TEST=TestOne tools/ci/test-all.sh race")
 	c.checkRow(output, "race", "FAILED")
+}
+
+func TestAll_AcceptsOnlyALongerSoak(t *testing.T) {
+	check.Slow(t)
+	c := newCandidate(t)
+	writeFiles(t, c.dir, map[string]string{"bin/soak": `test "$SOAK_DURATION" = 2h`, "bin/soak-limit": `test -z "$SOAK_DURATION"`})
+	t.Setenv("SOAK_DURATION", "2h")
+	output, _ := c.testAll("soak soak-limit", 1)
+	c.checkRow(output, "soak", "passed")
+	c.checkRow(output, "soak-limit", "passed")
+	t.Setenv("SOAK_DURATION", "10m")
+	if output, executed := c.testAll("soak", 2); len(executed) > 0 {
+		t.Errorf("executed %v:\n%s", executed, output)
+	}
+}
+
+func TestAll_RejectsConcurrentRun(t *testing.T) {
+	check.Slow(t)
+	c := newCandidate(t)
+	writeFiles(t, c.dir, map[string]string{"bin/race": "tools/ci/test-all.sh deb 2>&1 | grep 'another run'"})
+	output, _ := c.testAll("race", 1)
+	c.checkRow(output, "race", "passed")
 }
 
 func TestAll_RejectsUncommittedChanges(t *testing.T) {

@@ -51,11 +51,26 @@ func NewRoot() *cobra.Command {
 		SilenceUsage:  true,
 		SilenceErrors: true,
 	}
-	root.AddCommand(
-		newServe(), newCheckConfig(), newPing(), newStatus(), newTop(), newDoctor(),
-		newKV(), newLock(), newLocks(), newContention(), newSessions(),
-		newBackup(), newRestore(), newImport(), newExport(), newJournal(),
-		newMembers(), newCluster(), newExitCodes(),
-	)
+	addGroup(root, "Daemon", newServe(), newCheckConfig())
+	addGroup(root, "Monitoring and troubleshooting", newPing(), newStatus(), newTop(), newDoctor(), newContention())
+	addGroup(root, "Sessions, locks and values", newSessions(), newLock(), newLocks(), newKV())
+	addGroup(root, "Migration", newImport(), newExport())
+	addGroup(root, "Backup and recovery", newBackup(), newRestore(), newJournal())
+	addGroup(root, "Cluster", newMembers(), newCluster())
+
+	const otherGroup = "Other"
+	addGroup(root, otherGroup)
+	root.SetHelpCommandGroupID(otherGroup)
+	root.SetCompletionCommandGroupID(otherGroup)
+	root.AddCommand(newExitCodes())
 	return root
+}
+
+// addGroup adds commands that the help lists under one heading, which is also the group's ID.
+func addGroup(root *cobra.Command, heading string, commands ...*cobra.Command) {
+	root.AddGroup(&cobra.Group{ID: heading, Title: heading + ":"})
+	for _, cmd := range commands {
+		cmd.GroupID = heading
+		root.AddCommand(cmd)
+	}
 }

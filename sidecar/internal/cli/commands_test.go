@@ -33,6 +33,19 @@ func TestCommands_HaveHelp(t *testing.T) {
 	})
 }
 
+func TestHelp_GroupsEveryCommand(t *testing.T) {
+	var out strings.Builder
+	if code := Run([]string{"--help"}, nil, &out, &out); code != exitOK {
+		t.Fatalf("exit code %d: %s", code, &out)
+	}
+	// Cobra lists commands without a group under these headings.
+	for _, heading := range []string{"Available Commands:", "Additional Commands:"} {
+		if strings.Contains(out.String(), heading) {
+			t.Errorf("the commands under %q have no group:\n%s", heading, &out)
+		}
+	}
+}
+
 func TestCommands_SocketAndJSONFlags(t *testing.T) {
 	const socket, json = 1, 2
 	flags := map[string]int{ // unlisted commands need both flags

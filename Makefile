@@ -10,7 +10,7 @@ TEST =
 export PATH := $(CURDIR)/bin/toolchain:$(PATH)
 
 .DEFAULT_GOAL := help
-.PHONY: help run test test-all lint fmt bench bench-sentinel build ext deb composer-archives release clean
+.PHONY: help run test test-all lint fmt docs bench bench-sentinel build ext deb composer-archives release clean
 
 help: ## List the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-17s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -43,13 +43,17 @@ release: ## Build every artifact in dist/; PLATFORMS=linux/amd64 limits those of
 	tools/dev/install.sh build
 	tools/packaging/build.sh release
 
-lint: ## Run golangci-lint, actionlint, shellcheck, clang-format, cppcheck, phpcs and, if installed, Psalm
+lint: ## Run golangci-lint, actionlint, shellcheck, clang-format, cppcheck, phpcs, mkdocs and, if installed, Psalm
 	tools/dev/install.sh lint
 	tools/ci/static.sh
 
 fmt: ## Format Go, C, PHP and shell sources
 	tools/dev/install.sh lint fmt
 	tools/dev/fmt.sh
+
+docs: ## Build the documentation site in bin/site
+	tools/dev/install.sh docs
+	mkdocs build
 
 bench: ## Benchmark against phpredis, Redis, memcached and files (30 minutes)
 	tools/dev/install.sh build run bench

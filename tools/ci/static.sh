@@ -82,6 +82,7 @@ run_check shellcheck check_shell
 run_check clang-format check_c_format
 run_check phpext-shim/gen-arginfo.sh phpext-shim/gen-arginfo.sh --check
 run_check cppcheck check_c
+run_check mkdocs mkdocs build
 if command -v phpcs >/dev/null; then
     run_check phpcs check_php
 else # tools/dev/install.sh requires it wherever the distribution has a package, which Debian 13 does not

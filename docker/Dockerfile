@@ -14,6 +14,9 @@ RUN go mod download
 COPY sidecar ./sidecar
 RUN CGO_ENABLED=0 go build -trimpath -buildvcs=false -ldflags "-s -w" \
     -o /out/bin/coatcheck ./sidecar/cmd/coatcheck
+COPY LICENSE ./
+COPY tools/packaging/licenses.sh ./tools/packaging/
+RUN tools/packaging/licenses.sh >/out/copyright
 # GID 10001 grants access to the socket. It must match docker/php-fpm.Dockerfile.
 RUN echo 'coatcheck:x:10001:10001::/:/' >/out/passwd && echo 'coatcheck:x:10001:' >/out/group \
     && mkdir -p /out/volumes/run/coatcheck /out/volumes/var/lib/coatcheck \
@@ -22,6 +25,7 @@ RUN echo 'coatcheck:x:10001:10001::/:/' >/out/passwd && echo 'coatcheck:x:10001:
 FROM ${RUNTIME_IMAGE}
 COPY --from=build /out/passwd /out/group /etc/
 COPY --from=build /out/bin/coatcheck /usr/local/bin/coatcheck
+COPY --from=build /out/copyright /usr/share/doc/coatcheck/copyright
 # A new volume inherits the owner and mode of its mount point.
 COPY --from=build --chown=10001:10001 /out/volumes /
 USER 10001:10001

@@ -205,6 +205,16 @@ check_documented_image() {
         die 'the image from docs/guides/docker.md cannot store a session in the daemon'
 }
 
+# check_licenses copies the files out of the running daemon's container, which has no shell.
+check_licenses() (
+    container=$(compose ps -q coatcheck)
+    directory=$(mktemp -d)
+    trap 'rm -rf "$directory"' EXIT
+    docker cp "$container:/usr/local/bin/coatcheck" "$directory/"
+    docker cp "$container:/usr/share/doc/coatcheck/copyright" "$directory/"
+    tests/dist/check-licenses.sh "$directory/coatcheck" "$directory/copyright"
+)
+
 # check_single_node IMAGE runs the demo with the given php-fpm image.
 check_single_node() {
     log "testing $1"
@@ -214,6 +224,7 @@ check_single_node() {
     [[ $(docker inspect -f '{{.State.Health.Status}}' "$(compose ps -q coatcheck)") == healthy ]] ||
         die 'the daemon is running, but Docker does not report it as healthy'
     check_documented_image
+    check_licenses
     stop_stack
 }
 

@@ -37,22 +37,24 @@ prepare_host() {
     "$work/$host/coatcheck" completion fish >"$work/share/fish/vendor_completions.d/coatcheck.fish"
     # Help texts and log messages refer to these files.
     cp -r --no-preserve=mode docs "$work/share/doc/coatcheck"
-    install -m 0644 LICENSE "$work/share/doc/coatcheck/copyright"
     # The pages link to this file, one directory above their own.
     install -m 0644 php.ini.example "$work/share/doc/coatcheck/"
     find "$work/share/doc/coatcheck" -name '*.md' -exec sed -i 's|\.\./php\.ini\.example)|php.ini.example)|g' {} +
 }
 
-# compile_daemon OS/ARCH
+# compile_daemon OS/ARCH also collects the licenses, because the linked modules depend on the platform.
 compile_daemon() {
     GOOS=${1%/*} GOARCH=${1#*/} go build -trimpath -buildvcs=false -ldflags '-s -w' \
         -o "$work/$1/coatcheck" ./sidecar/cmd/coatcheck
+    GOOS=${1%/*} GOARCH=${1#*/} "$source/licenses.sh" >"$work/$1/copyright"
 }
 
-# stage_program OS/ARCH PREFIX installs the binary, the documentation and the completions.
+# stage_program OS/ARCH PREFIX installs the binary, its licenses, the documentation and the completions.
 stage_program() {
     install -Dm 0755 "$work/$1/coatcheck" "$2/bin/coatcheck"
     cp -r "$work/share" "$2/"
+    # Minimal Debian and Ubuntu systems discard every other file name in this directory.
+    install -m 0644 "$work/$1/copyright" "$2/share/doc/coatcheck/copyright"
 }
 
 # stage_daemon OS/ARCH FORMAT TREE installs the daemon as a service.

@@ -82,6 +82,7 @@ main() {
     fi
     can_boot || die 'systemd-nspawn cannot start a container; COATCHECK_DEB_CHROOT=1 skips the tests that need it'
     boot install
+    tests/dist/check-licenses.sh "$work/root/usr/bin/coatcheck" "$work/root/usr/share/doc/coatcheck/copyright"
     boot reboot
     printf 'test-deb: passed\n'
 }

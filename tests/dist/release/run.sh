@@ -31,6 +31,7 @@ check_daemon() {
     assert_equal "$1: version" "$("$root/usr/bin/coatcheck" --version)" "coatcheck version $version"
     assert_line "$root/etc/coatcheck/coatcheck.toml" 'socket_group = "coatcheck-clients"'
     diff -r --exclude copyright --exclude php.ini.example -I 'php.ini.example)' docs "$root/usr/share/doc/coatcheck"
+    tests/dist/check-licenses.sh "$root/usr/bin/coatcheck" "$root/usr/share/doc/coatcheck/copyright"
     cmp php.ini.example "$root/usr/share/doc/coatcheck/php.ini.example"
     if [[ $1 == apk ]]; then
         [[ -x $root/etc/init.d/coatcheck && ! -e $root/usr/lib/systemd ]] || die 'apk: want an OpenRC service and no units'
@@ -61,6 +62,18 @@ check_packages() {
     cmp "$work/apk/.pre-install" tools/packaging/apk/coatcheck.preinst
 }
 
+# check_archive_licenses includes the platforms whose binaries the host cannot run.
+check_archive_licenses() {
+    local archive prefix
+    for archive in dist/coatcheck_*.tar.gz; do
+        prefix=$work/${archive##*/}
+        mkdir "$prefix"
+        tar -xzf "$archive" -C "$prefix"
+        [[ $archive != *_linux_* ]] || prefix+=/usr
+        tests/dist/check-licenses.sh "$prefix/bin/coatcheck" "$prefix/share/doc/coatcheck/copyright"
+    done
+}
+
 check_chart() {
     tar -xzf "dist/coatcheck-$version.tgz" -C "$work"
     diff -r docker/helm/coatcheck "$work/coatcheck"
@@ -69,6 +82,7 @@ check_chart() {
 ((EUID == 0)) || die 'must be run as root to mount a private /run'
 check_checksums
 check_packages
+check_archive_licenses
 check_chart
 CI=1 go test -tags release -exec 'unshare --mount' -count=1 -v -run '^TestFrameworkGuides$' ./tests/compat/apps
 printf 'test-release: passed\n'

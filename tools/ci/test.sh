@@ -348,17 +348,19 @@ for suite in "$@"; do
         selected+=("$suite")
     fi
 done
-mapfile -t selected < <(printf '%s\n' "${selected[@]}" | awk '!seen[$0]++')
 
 if $prepares; then
-    mapfile -t groups < <(for suite in "${selected[@]}"; do list_dependencies "$suite"; done | sort -u)
-    tools/dev/install.sh build run "${groups[@]}"
+    # Up to the installation, which asks for a newer one, this script must work with macOS's Bash 3.2.
+    groups=$(for suite in "${selected[@]}"; do list_dependencies "$suite"; done | sort -u)
+    # shellcheck disable=SC2086 # a list of groups
+    tools/dev/install.sh build run runner $groups
     installed_at=$SECONDS
     make build ext
     printf 'test.sh: the installation took %d s, and the build %d s\n' "$installed_at" $((SECONDS - installed_at))
     SECONDS=0
 fi
 
+mapfile -t selected < <(printf '%s\n' "${selected[@]}" | awk '!seen[$0]++')
 work=$(mktemp -d)
 printf '%s\n' "${selected[@]}" >"$work/selected"
 touch "$work"/{started,results}

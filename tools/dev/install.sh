@@ -82,6 +82,7 @@ passes_probe() {
         case $alternative in
             -) true ;;
             ext:*) php -m 2>/dev/null | grep -qix "${alternative#ext:}" ;;
+            builtin:*) bash -c "type ${alternative#builtin:}" >/dev/null 2>&1 ;;
             php-fpm) tools/dev/find-php-fpm.sh >/dev/null 2>&1 ;;
             *) has_command "$alternative" || [ -x "$root/usr/sbin/$alternative" ] || [ -x "$root/sbin/$alternative" ] ;;
         esac && return 0

@@ -23,6 +23,12 @@ die() {
     exit 1
 }
 
+require_git_checkout() {
+    command -v git >/dev/null || die 'the source archives are built with "git archive"; install Git'
+    git ls-files --error-unmatch VERSION >/dev/null ||
+        die 'the source archives contain the files that Git tracks; build them in a checkout made with "git clone"'
+}
+
 # prepare_host sets $host, installs nfpm, and generates the files that all platforms share.
 prepare_host() {
     command -v dpkg-query >/dev/null || die 'the package of the extension must be built on Debian or Ubuntu'
@@ -173,10 +179,12 @@ case ${1:-} in
         build_extension_package
         ;;
     composer)
+        require_git_checkout
         rm -f "$dist"/{*.zip,SHA256SUMS}
         build_composer_archives
         ;;
     release)
+        require_git_checkout
         rm -f "$dist"/*
         prepare_host
         build_release

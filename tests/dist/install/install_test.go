@@ -1,5 +1,5 @@
-// Package install tests the decisions of tools/dev/install.sh on simulated systems. tests/dist/fresh runs it
-// on real ones.
+// Package install tests the decisions of tools/dev/install.sh, and how the other scripts report what they
+// lack, on simulated systems. tests/dist/fresh uses real ones.
 package install
 
 import (
@@ -32,21 +32,32 @@ type system struct {
 func newSystem(t *testing.T, osRelease string) *system {
 	t.Helper()
 	s := &system{t: t, dir: t.TempDir()}
-	for _, name := range []string{"go.mod", "tools/dev/install.sh", "tools/dev/find-php-fpm.sh", "tools/dev/dependencies.txt"} {
-		content, err := os.ReadFile(filepath.Join("../../..", name))
-		check.Must(t, err)
-		s.writeFile("checkout/"+name, string(content))
-	}
+	s.copyToCheckout("go.mod", "tools/dev/install.sh", "tools/dev/find-php-fpm.sh", "tools/dev/dependencies.txt")
 	if osRelease != "" {
 		s.writeFile("etc/os-release", osRelease)
 	}
 	s.writeFile("usr/sbin/.keep", "")
 	s.addCommand("id", "echo 1000")
 	s.addCommand("go", "echo go1.99.0")
-	for _, name := range strings.Fields("awk cat chmod cp cut dirname env find grep head ln mkdir mv paste rm sed sh sort tail tee tr true") {
-		check.Must(t, os.Symlink(check.RequireProgram(t, name), s.path("usr/bin/"+name)))
-	}
+	s.linkCommands("awk cat chmod cp cut dirname env find grep head ln mkdir mv paste rm sed sh sort tail tee tr true")
 	return s
+}
+
+func (s *system) copyToCheckout(names ...string) {
+	s.t.Helper()
+	for _, name := range names {
+		content, err := os.ReadFile(filepath.Join("../../..", name))
+		check.Must(s.t, err)
+		s.writeFile("checkout/"+name, string(content))
+	}
+}
+
+// linkCommands adds the host's commands with the space-separated names.
+func (s *system) linkCommands(names string) {
+	s.t.Helper()
+	for name := range strings.FieldsSeq(names) {
+		check.Must(s.t, os.Symlink(check.RequireProgram(s.t, name), s.path("usr/bin/"+name)))
+	}
 }
 
 func (s *system) path(name string) string { return filepath.Join(s.dir, name) }
@@ -83,9 +94,9 @@ func (s *system) listInstalled() []string {
 	return strings.Fields(string(content))
 }
 
-// install runs the script for the space-separated groups, and returns its output.
-func (s *system) install(groups string, env ...string) (string, error) {
-	cmd := exec.Command(s.path("checkout/tools/dev/install.sh"), strings.Fields(groups)...)
+// run runs a script of the checkout with the space-separated arguments, and returns its output.
+func (s *system) run(script, args string, env ...string) (string, error) {
+	cmd := exec.Command(s.path("checkout/"+script), strings.Fields(args)...)
 	cmd.Env = append([]string{"PATH=" + s.path("usr/bin"), "HOME=" + s.dir, "COATCHECK_TEST_ROOT=" + s.dir}, env...)
 	output, err := cmd.CombinedOutput()
 	return string(output), err
@@ -93,7 +104,7 @@ func (s *system) install(groups string, env ...string) (string, error) {
 
 func (s *system) mustInstall(groups string, env ...string) string {
 	s.t.Helper()
-	output, err := s.install(groups, env...)
+	output, err := s.run("tools/dev/install.sh", groups, env...)
 	if err != nil {
 		s.t.Fatalf("install.sh %s: %v\n%s", groups, err, output)
 	}
@@ -102,8 +113,13 @@ func (s *system) mustInstall(groups string, env ...string) string {
 
 func (s *system) assertFails(groups, message string, env ...string) {
 	s.t.Helper()
-	if output, err := s.install(groups, env...); err == nil || !strings.Contains(output, message) {
-		s.t.Errorf("install.sh %s: error %v, want a failure with %q:\n%s", groups, err, message, output)
+	s.assertScriptFails("tools/dev/install.sh", groups, message, env...)
+}
+
+func (s *system) assertScriptFails(script, args, message string, env ...string) {
+	s.t.Helper()
+	if output, err := s.run(script, args, env...); err == nil || !strings.Contains(output, message) {
+		s.t.Errorf("%s %s: error %v, want a failure with %q:\n%s", script, args, err, message, output)
 	}
 }
 
@@ -188,6 +204,44 @@ func TestOtherSystems_NameOnlyWhatIsMissing(t *testing.T) {
 	s.assertFails("build run", "\n    apk add php-fpm\n")
 	s.writeFile("usr/sbin/php-fpm84", "")
 	s.mustInstall("build run")
+}
+
+func TestMakeTest_OldBashPrintsInstallCommand(t *testing.T) {
+	s := newSystem(t, "")
+	s.copyToCheckout("tools/ci/test.sh")
+	s.linkCommands("bash")
+	s.addCommand("brew", "exit 1")
+	s.writeFile("bash-3.2", "enable -n mapfile readarray\n")
+	oldBash := "BASH_ENV=" + s.path("bash-3.2")
+	s.assertScriptFails("tools/ci/test.sh", "--prepare", "brew install autoconf bash ", oldBash)
+	s.assertFails("runner", "\n    brew install bash\n", oldBash)
+	s.mustInstall("runner")
+}
+
+func TestArchives_RequireGitCheckout(t *testing.T) {
+	const script = "tools/packaging/build.sh"
+	for _, target := range []string{"composer", "release"} {
+		t.Run(target, func(t *testing.T) {
+			s := newSystem(t, debian12)
+			s.copyToCheckout(script, "VERSION", "composer/client/composer.json")
+			s.writeFile("checkout/tools/packaging/version.sh", "#!/bin/sh\n")
+			s.linkCommands("bash date mktemp")
+			s.assertScriptFails(script, target, "install Git")
+			s.linkCommands("git")
+			s.assertScriptFails(script, target, "git clone")
+		})
+	}
+}
+
+func TestLicenses_RejectModuleWithoutLicense(t *testing.T) {
+	const script = "tools/packaging/licenses.sh"
+	s := newSystem(t, debian12)
+	s.copyToCheckout(script, "LICENSE")
+	s.writeFile("sys/LICENSE", "")
+	s.writeFile("unlicensed/NOTICE", "")
+	s.writeFile("unlicensed/copied/LICENSE", "")
+	s.addCommand("go", `[ "$2" = -m ] && echo "$HOME/sys" || echo "example.com/unlicensed@v1.0.0 $HOME/unlicensed"`)
+	s.assertScriptFails(script, "", "example.com/unlicensed@v1.0.0 has no license")
 }
 
 func TestGo_OlderVersionDownloadsToolchain(t *testing.T) {

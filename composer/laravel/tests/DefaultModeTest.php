@@ -34,6 +34,7 @@ final class DefaultModeTest extends DifferentialTestCase
     #[TestWith([true])]
     public function testOverlappingRequestsEndAsOnRedisOrBetter(bool $isEncrypted): void
     {
+        self::skipInQuickTier();
         $this->isEncrypted = $isEncrypted;
         $actions = self::listActions();
         $improvements = 0;

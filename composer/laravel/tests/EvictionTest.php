@@ -50,6 +50,7 @@ final class EvictionTest extends LaravelTestCase
     #[DataProvider('provideLockingModes')]
     public function testLoginSurvivesFloodsDuringItsRequest(?bool $locking): void
     {
+        self::skipInQuickTier();
         $this->locking = $locking;
         $config = ['coatcheck.dsn' => $this->daemon->socket];
         $logIn = static fn (Store $session, Application $app) => $app->make('auth')->login(new GenericUser(['id' => 7]));

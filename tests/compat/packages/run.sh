@@ -5,8 +5,8 @@
 #
 #   tests/compat/packages/run.sh [--quick] [PACKAGE...] [-- PHPUNIT-OPTION...]
 #
-# With --quick, each package runs in one mode only. If TEST is set, as in Class::testName, only that
-# test runs.
+# With --quick, each package runs in one mode only, and without its long scenarios. If TEST is set, as in
+# Class::testName, only that test runs.
 #
 # If COATCHECK_TEST_AGENT is set, the daemon that a suite shares is an agent of a cluster.
 #
@@ -97,6 +97,7 @@ run_suite() {
 is_quick=false
 if [[ ${1:-} == --quick ]]; then
     is_quick=true
+    export COATCHECK_TEST_QUICK=1
     shift
 fi
 selected=()

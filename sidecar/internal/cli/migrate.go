@@ -199,7 +199,7 @@ func (i *importer) runPasses(ctx context.Context, out io.Writer, job *migrate.Im
 	if !i.once && !i.dryRun {
 		return i.runUntilCutover(ctx, out, job)
 	}
-	if err := i.runPass(ctx, out, job); err != nil {
+	if err := i.runPass(ctx, out, job, job.RunPass); err != nil {
 		return err
 	}
 	i.printSettings(out, job.Prefix)
@@ -215,7 +215,7 @@ func (i *importer) runUntilCutover(ctx context.Context, out io.Writer, job *migr
 	if err := cutover.Join(ctx); err != nil {
 		return err
 	}
-	if err := i.runPass(ctx, out, job); err != nil {
+	if err := i.runPass(ctx, out, job, job.RunPass); err != nil {
 		return err
 	}
 	afterCatchUp := func(passErr error) {
@@ -244,8 +244,9 @@ func (i *importer) runUntilCutover(ctx context.Context, out io.Writer, job *migr
 	}
 
 	fmt.Fprintln(out, "PHP has switched to coatcheck. The final pass runs when all hosts have switched.")
+	finalPass := func(ctx context.Context) (migrate.Stats, error) { return job.RunFinalPass(ctx, switchedAt) }
 	var passErr error
-	cutoverErr := cutover.Complete(ctx, switchedAt, func() { passErr = i.runPass(ctx, out, job) })
+	cutoverErr := cutover.Complete(ctx, switchedAt, func() { passErr = i.runPass(ctx, out, job, finalPass) })
 	fmt.Fprintf(out, "Requests waited for up to %s.\n", time.Since(switchedAt).Round(time.Millisecond))
 	if err := errors.Join(cutoverErr, passErr); err != nil {
 		return fmt.Errorf("%w\n%s", err, incompleteCutoverAdvice)
@@ -324,10 +325,12 @@ env[MAGENTO_DC_SESSION__SAVE] = files. See /usr/share/doc/coatcheck/guides/magen
 OpenMage: also set <session_save> to coatcheck in app/etc/local.xml. It uses its
 own var/session as session.save_path, so import with that path as --save-path.`
 
+type importPass func(context.Context) (migrate.Stats, error)
+
 // runPass runs one import pass, records it, and prints a summary.
-func (i *importer) runPass(ctx context.Context, out io.Writer, job *migrate.Import) error {
+func (i *importer) runPass(ctx context.Context, out io.Writer, job *migrate.Import, pass importPass) error {
 	start := time.Now()
-	stats, err := job.RunPass(ctx)
+	stats, err := pass(ctx)
 	if !i.dryRun {
 		err = errors.Join(err, job.History.Save())
 	}

@@ -45,7 +45,7 @@ func (e *Export) Apply(ctx context.Context, s store.ExportedSession) error {
 
 func (e *Export) applyVersion(ctx context.Context, s store.ExportedSession) error {
 	version := fmt.Sprintf("%s/%d/%d", command.HandleOf(s.ID), s.Revision, s.ExpiresAt)
-	_, wasExported := e.history.entries[version]
+	wasExported := e.history.contains(version)
 	existing, exists := e.expires[s.ID]
 	expires := time.UnixMilli(s.ExpiresAt)
 	switch {

@@ -137,7 +137,7 @@ func (p PHP) decodeItem(id string, value []byte, expires time.Time, isSerialized
 	case expires.IsZero():
 		return &Session{ID: id, Data: data, Expires: time.Now().Add(p.Lifetime)}
 	default:
-		return &Session{ID: id, Data: data, Expires: expires}
+		return &Session{ID: id, Data: data, Expires: expires, Precedence: ReplacesOwn}
 	}
 	return nil
 }

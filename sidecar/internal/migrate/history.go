@@ -63,6 +63,28 @@ func checkTrusted(path string) error {
 	return err
 }
 
+// add records an entry at once, so that it survives if the process is killed before Save.
+func (h *History) add(entry string) error {
+	if h.contains(entry) {
+		return nil
+	}
+	file, err := os.OpenFile(h.Path, os.O_WRONLY|os.O_APPEND|os.O_CREATE, 0o600)
+	if err != nil {
+		return err
+	}
+	_, err = file.WriteString(entry + "\n")
+	if err := errors.Join(err, file.Close()); err != nil {
+		return err
+	}
+	h.entries[entry] = struct{}{}
+	return nil
+}
+
+func (h *History) contains(entry string) bool {
+	_, found := h.entries[entry]
+	return found
+}
+
 // Save persists the history.
 func (h *History) Save() error {
 	var text []byte

@@ -48,6 +48,23 @@ func (i *Import) RunPass(ctx context.Context) (Stats, error) {
 	return i.runPass(ctx, func() error { return nil })
 }
 
+// RunFinalPass is like RunPass, but repeats a failed pass for as long as a host may take to switch. Once
+// requests continue, no later pass can correct the sessions that they use.
+func (i *Import) RunFinalPass(ctx context.Context, switchedAt time.Time) (Stats, error) {
+	for {
+		stats, err := i.RunPass(ctx)
+		isComplete := err == nil || errors.Is(err, ErrNoSessions)
+		if isComplete || time.Since(switchedAt) > switchTimeout {
+			return stats, err
+		}
+		select {
+		case <-ctx.Done():
+			return stats, err
+		case <-time.After(passInterval):
+		}
+	}
+}
+
 // runPass calls checkpoint before each session, and stops if that returns an error.
 func (i *Import) runPass(ctx context.Context, checkpoint func() error) (Stats, error) {
 	if i.sent == nil {
@@ -61,6 +78,9 @@ func (i *Import) runPass(ctx context.Context, checkpoint func() error) (Stats, e
 		err := source.Each(ctx, stats.Outcomes, func(s Session) error {
 			if err := checkpoint(); err != nil {
 				return err
+			}
+			if _, isInSeveralSources := seen[s.ID]; isInSeveralSources && s.Precedence == ReplacesOwn {
+				s.Precedence = ReplacesNone
 			}
 			seen[s.ID] = struct{}{}
 			stats.Scanned++
@@ -117,8 +137,12 @@ func (i *Import) copySession(ctx context.Context, s Session, outcomes Tally) err
 		outcomes[WouldCopy]++
 		return nil
 	}
-	i.History.entries[s.ID] = struct{}{} // first, because a failed request may have been applied
-	outcome, err := i.send(ctx, s.ID, "data", append([]byte{}, s.Data...), "ttl_ms", ttl.Milliseconds(), "latest", s.IsLatest)
+	isLatest := s.Precedence == ReplacesAny || s.Precedence == ReplacesOwn && i.History.contains(s.ID)
+	// The ID is recorded first, because a failed request may have been applied.
+	if err := i.History.add(s.ID); err != nil {
+		return fmt.Errorf("record the session in --state-dir: %w", err)
+	}
+	outcome, err := i.send(ctx, s.ID, "data", append([]byte{}, s.Data...), "ttl_ms", ttl.Milliseconds(), "latest", isLatest)
 	if e, ok := errors.AsType[*wire.Error](err); ok && e.Code == wire.TooLarge {
 		outcomes[TooLarge]++
 		return nil
@@ -176,8 +200,8 @@ func (i *Import) Hold(ctx context.Context) (int64, error) {
 	return int64(blocked), err
 }
 
-// catchUpInterval is the pause between the passes of CopyUntilSwitch.
-const catchUpInterval = time.Second
+// passInterval is the pause before a pass is repeated.
+const passInterval = time.Second
 
 var errSwitched = errors.New("PHP has switched to coatcheck")
 
@@ -201,7 +225,7 @@ func (i *Import) CopyUntilSwitch(ctx context.Context, afterPass func(error)) (ti
 		lastPoll = time.Now()
 		return nil
 	}
-	nextPass := time.After(catchUpInterval)
+	nextPass := time.After(passInterval)
 	for {
 		select {
 		case <-ctx.Done():
@@ -210,7 +234,7 @@ func (i *Import) CopyUntilSwitch(ctx context.Context, afterPass func(error)) (ti
 			if _, err := i.runPass(ctx, pollHold); !errors.Is(err, errSwitched) {
 				afterPass(err)
 			}
-			nextPass = time.After(catchUpInterval)
+			nextPass = time.After(passInterval)
 		case <-time.After(pollInterval):
 		}
 		switch err := pollHold(); {

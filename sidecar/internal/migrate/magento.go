@@ -61,7 +61,7 @@ func (p PHP) decodeMagentoField(id string, field []byte, expires time.Time, skip
 	s := p.decodeItem(id, data, expires, false, skipped)
 	if s != nil {
 		// The handler sets a TTL of six hours while a request runs, so a later version can expire earlier.
-		s.IsLatest = true
+		s.Precedence = ReplacesAny
 	}
 	return s
 }

@@ -20,9 +20,21 @@ type Session struct {
 	ID      string
 	Data    []byte
 	Expires time.Time
-	// IsLatest makes the session replace an earlier import, even one that expires later.
-	IsLatest bool
+	// Precedence says which earlier imports the session replaces, besides those that expire before it.
+	Precedence Precedence
 }
+
+// Precedence resolves a conflict with an imported version that expires later.
+type Precedence int
+
+const (
+	// ReplacesNone suits files, whose expiry follows their modification time.
+	ReplacesNone Precedence = iota
+	// ReplacesOwn replaces a session that the same migration has imported, because a write can shorten a TTL.
+	ReplacesOwn
+	// ReplacesAny also replaces a session that another command or host has imported.
+	ReplacesAny
+)
 
 // Source is an external session store that can be read.
 type Source interface {

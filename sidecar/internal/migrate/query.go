@@ -50,7 +50,7 @@ func (q Query) Each(ctx context.Context, skipped Tally, visit func(Session) erro
 		if s == nil {
 			continue
 		}
-		s.IsLatest = true // the operator may have corrected the query's lifetime since an earlier run
+		s.Precedence = ReplacesAny // the operator may have corrected the query's lifetime since an earlier run
 		if err := visit(*s); err != nil {
 			return err
 		}

@@ -101,6 +101,62 @@ func TestImport_RejectsRedisReplica(t *testing.T) {
 	requireFailure(t, startCLI(t, harness.StartDaemon(t, ""), "import", "--once", address), "is a replica")
 }
 
+// An application that changes session.gc_maxlifetime, as for "remember me", can shorten a TTL.
+func TestImport_CopiesWriteThatShortensTTL(t *testing.T) {
+	t.Parallel()
+	d := harness.StartDaemon(t, "")
+	source, address := startRedis(t)
+	key := "SHOP:" + sessionID(1)
+	harness.Must(t, source.Set(t.Context(), key, "n|i:1;", 24*time.Hour).Err())
+	requireSuccess(t, startCLI(t, d, "import", "--once", address), "1 copied")
+	harness.Must(t, source.Set(t.Context(), key, "n|i:2;", time.Hour).Err())
+	requireSuccess(t, startCLI(t, d, "import", "--once", address), "1 copied")
+
+	// Between different servers, the later expiry still decides.
+	stale, staleAddress := startRedis(t)
+	harness.Must(t, stale.Set(t.Context(), key, "n|i:0;", 10*time.Minute).Err())
+	requireSuccess(t, startCLI(t, d, "import", "--once", staleAddress), "1 skipped: newer")
+	requireSuccess(t, startCLI(t, d, "import", "--once", address, staleAddress), "1 skipped: newer")
+}
+
+func TestImport_PropagatesLogoutAfterKilledPass(t *testing.T) {
+	check.Slow(t)
+	t.Parallel()
+	d := harness.StartDaemon(t, "")
+	path := filepath.Join(harness.NewDir(t), "rows")
+	rows := make([]string, 100_000) // so that the pass is still running when its first session arrives
+	for session := range rows {
+		rows[session] = formatRow(session)
+	}
+	writeRows(t, path, rows...)
+	importer := startCLI(t, d, "import", "--once", "--", "cat", path)
+	countSessions := func() int { return len(d.MustCall("server.sessions").([]any)) }
+	check.Eventually(t, "a session is copied", func() bool { return countSessions() > 0 })
+	importer.Kill()
+	if strings.Contains(importer.Log(), "copied") {
+		t.Fatalf("the pass ended before it was killed:\n%s", importer.Log())
+	}
+
+	writeRows(t, path, formatRow(len(rows)))
+	requireSuccess(t, startCLI(t, d, "import", "--once", "--", "cat", path), "1 copied")
+	if n := countSessions(); n != 1 {
+		t.Errorf("%d sessions remain, want only the source's one", n)
+	}
+}
+
+func TestImport_RetriesFinalPass(t *testing.T) {
+	cluster := startCluster(t)
+	rows := filepath.Join(harness.NewDir(t), "rows")
+	writeRows(t, rows, formatRow(1), formatRow(2))
+	host := startWebHost(t, cluster, "--", "cat", rows)
+	harness.Must(t, os.Remove(rows))
+	expectLoggedOut := host.sendFirstRequest(t, 2)
+	host.importer.AwaitOutput(t, "switched.\ncat: ")
+	writeRows(t, rows, formatRow(1))
+	expectLoggedOut(1)
+	requireSuccess(t, host.importer, "1 removed")
+}
+
 func TestImport_SurvivesFailedPassButReportsFailedFinalPass(t *testing.T) {
 	cluster := startCluster(t)
 	rows := filepath.Join(harness.NewDir(t), "rows")

@@ -7,7 +7,6 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
-	"sync/atomic"
 	"testing"
 	"time"
 
@@ -51,8 +50,6 @@ type config struct {
 	peerAdvertise func(n *node) string
 }
 
-var clusterCount atomic.Int64
-
 // startCluster starts and bootstraps a cluster, and waits until it has settled. It is killed during
 // test cleanup.
 func startCluster(t testing.TB, cfg config) *cluster {
@@ -90,7 +87,7 @@ func newCluster(t testing.TB, cfg config) *cluster {
 	cfg.replicas = cmp.Or(cfg.replicas, 3)
 	cl := &cluster{
 		t: t, config: cfg, secretFile: filepath.Join(harness.NewDir(t), "secret"),
-		subnet: fmt.Sprintf("127.%d.%d", 64+os.Getpid()%128, clusterCount.Add(1)),
+		subnet: harness.ReserveSubnet(t),
 	}
 	harness.Must(t, os.WriteFile(cl.secretFile, []byte("test-cluster-secret-0123456789abcdef0123\n"),
 		0o600))

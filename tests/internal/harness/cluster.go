@@ -1,15 +1,17 @@
 package harness
 
 import (
+	"errors"
 	"fmt"
 	"math"
+	"math/rand/v2"
 	"net"
 	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"strings"
-	"sync/atomic"
+	"syscall"
 	"testing"
 	"time"
 )
@@ -24,7 +26,23 @@ type Cluster struct {
 	secret  string // path of the file that all nodes share
 }
 
-var clusterCount atomic.Int64
+// ReserveSubnet returns the first three octets of loopback addresses that no other test on this machine
+// uses until t ends. A listener is the reservation, because test packages run in separate processes.
+func ReserveSubnet(t testing.TB) string {
+	t.Helper()
+	for range 100 {
+		subnet := fmt.Sprintf("127.%d.%d", 64+rand.N(191), rand.N(256))
+		reservation, err := net.Listen("tcp", subnet+".254:7945")
+		if errors.Is(err, syscall.EADDRINUSE) {
+			continue
+		}
+		Must(t, err)
+		t.Cleanup(func() { reservation.Close() })
+		return subnet
+	}
+	t.Fatal("cannot reserve a loopback subnet: another program listens on port 7945 of every address")
+	return ""
+}
 
 // StartCluster starts three servers with the given settings, and waits until the replicas are in
 // place.
@@ -44,10 +62,7 @@ func StartDelayedCluster(t testing.TB, settings string, delay time.Duration) *Cl
 // newCluster prepares the servers without starting them.
 func newCluster(t testing.TB, delay time.Duration) *Cluster {
 	t.Helper()
-	c := &Cluster{
-		t: t, secret: filepath.Join(NewDir(t), "secret"),
-		network: fmt.Sprintf("127.%d.%d", 192+os.Getpid()%63, (int64(os.Getpid()/63)+clusterCount.Add(1))%256),
-	}
+	c := &Cluster{t: t, secret: filepath.Join(NewDir(t), "secret"), network: ReserveSubnet(t)}
 	Must(t, os.WriteFile(c.secret, []byte(strings.Repeat("test secret ", 4)), 0o600))
 	for n := 1; n <= 3; n++ {
 		name := fmt.Sprint("server", n)

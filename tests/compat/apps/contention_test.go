@@ -18,7 +18,7 @@ func TestContention_FindsSlowLaravelRoute(t *testing.T) {
 	forEachTransport(t, siteConfig{app: "laravel", workers: 6}, func(t *testing.T, s *site) {
 		b := s.newBrowser()
 		b.expectBody("/count", "1")
-		b.loadDashboard(func() { s.awaitStatus("locks", 1) })
+		b.loadDashboard(s.awaitStatus)
 
 		report := s.reportContention()
 		if first := regexp.MustCompile(`widget\.\d+`).FindString(report); first != "widget.7" {
@@ -40,7 +40,7 @@ func TestContention_SuggestionRemovesLaravelWaits(t *testing.T) {
 	s := startSite(t, siteConfig{app: "laravel", workers: 6, env: map[string]string{"SHOP_MERGES": "1"}})
 	b := s.newBrowser()
 	b.expectBody("/count", "1")
-	b.loadDashboard(func() {})
+	b.loadDashboard(func(string, int64) {})
 	if report := s.reportContention(); strings.Contains(report, "widget.7") {
 		t.Errorf("the route still blocks or waits:\n%s", report)
 	}
@@ -51,7 +51,7 @@ func TestContention_NewCSRFTokenIsAChange(t *testing.T) {
 	s := startSite(t, siteConfig{app: "laravel", workers: 6, env: map[string]string{"SHOP_ROTATES_TOKEN": "1"}})
 	b := s.newBrowser()
 	b.expectBody("/count", "1")
-	b.loadDashboard(func() { s.awaitStatus("locks", 1) })
+	b.loadDashboard(s.awaitStatus)
 	_, entry, _ := strings.Cut(s.reportContention(), "widget.7 ")
 	if entry, _, _ = strings.Cut(entry, "\n\n"); !strings.Contains(entry, "0 of 1") || strings.Contains(entry, "Suggestion:") {
 		t.Errorf("the new token does not count as a change:\n%s", entry)
@@ -171,8 +171,9 @@ func checkOverlappingInvalidationLogsOut(t *testing.T, site *deployment) {
 	}
 }
 
-// loadDashboard requests the slow widget, and after awaitSlow the others, four at a time.
-func (b *browser) loadDashboard(awaitSlow func()) {
+// loadDashboard requests the slow widget, and then the others, four at a time. The slow widget begins its
+// work once awaitStatus has seen them wait, because a new worker can take longer to start than that work.
+func (b *browser) loadDashboard(awaitStatus func(field string, want int64)) {
 	load := func(number int) {
 		if _, err := b.get(fmt.Sprintf("/widget/%d/hunter2", number)); err != nil {
 			b.s.t.Error(err)
@@ -180,7 +181,7 @@ func (b *browser) loadDashboard(awaitSlow func()) {
 	}
 	var requests sync.WaitGroup
 	requests.Go(func() { load(7) })
-	awaitSlow()
+	awaitStatus("locks", 1)
 	for first := range 4 {
 		requests.Go(func() {
 			for number := first + 1; number <= 20; number += 4 {
@@ -190,6 +191,8 @@ func (b *browser) loadDashboard(awaitSlow func()) {
 			}
 		})
 	}
+	awaitStatus("waiters", 4)
+	writeFile(b.s.t, filepath.Join(b.s.app, "var/widgets-requested"), "")
 	requests.Wait()
 }
 

@@ -26,6 +26,9 @@ final class Dashboard
                 if ($number === 7 && getenv('SHOP_ROTATES_TOKEN')) {
                     $request->session()->regenerateToken();
                 }
+                while ($number === 7 && !file_exists(storage_path('widgets-requested'))) {
+                    usleep(1000);
+                }
                 usleep($number === 7 ? 1_000_000 : 0);
                 return 'widget';
             })->middleware('web')->name("widget.$number");

@@ -49,7 +49,7 @@ func TestWordPress(t *testing.T) {
 			w := fixture.startSiteWith(t, "agent", siteConfig{cluster: cluster})
 			w.installDropIn()
 			fixture.checkHosts(w)
-			w.checkQuorumLoss(cluster)
+			w.checkQuorumLoss(cluster, fixture.startSite(t, "uncached", false))
 		},
 		"differential": func(t *testing.T) {
 			cfg := siteConfig{extension: true}

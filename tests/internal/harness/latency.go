@@ -7,27 +7,34 @@ import (
 	"time"
 )
 
-// MeasureFastest returns the shortest duration of several calls. Load on the machine delays only
-// some of them, whereas a timeout or a backoff in the code under test delays all.
-func MeasureFastest(call func()) time.Duration {
+// RequireDelayBelow asserts that the fastest of several calls takes less than limit longer than the
+// fastest call of control. The two alternate, so that load on the machine delays both, whereas a timeout
+// or a backoff in the code under test delays only call.
+func RequireDelayBelow(t testing.TB, what string, limit time.Duration, control, call func()) {
+	t.Helper()
 	const samples = 10
-	fastest := Timeout
+	fastestControl, fastestCall := Timeout, Timeout
 	for range samples {
-		start := time.Now()
-		call()
-		fastest = min(fastest, time.Since(start))
+		fastestControl = min(fastestControl, measure(control))
+		fastestCall = min(fastestCall, measure(call))
 	}
-	return fastest
+	t.Logf("%s: %v (control: %v)", what, fastestCall, fastestControl)
+	if fastestCall >= fastestControl+limit {
+		t.Errorf("%s took at least %v, want less than %v", what, fastestCall, fastestControl+limit)
+	}
 }
 
-// RequireFasterThan asserts that MeasureFastest(call) is below limit.
+// RequireFasterThan asserts that the fastest of several calls takes less than limit. It suits calls
+// that need little CPU time.
 func RequireFasterThan(t testing.TB, what string, limit time.Duration, call func()) {
 	t.Helper()
-	fastest := MeasureFastest(call)
-	t.Logf("%s: %v", what, fastest)
-	if fastest >= limit {
-		t.Errorf("%s took at least %v, want less than %v", what, fastest, limit)
-	}
+	RequireDelayBelow(t, what, limit, func() {}, call)
+}
+
+func measure(call func()) time.Duration {
+	start := time.Now()
+	call()
+	return time.Since(start)
 }
 
 // ServeDelayed forwards the connections of a listener with a delay in each direction.

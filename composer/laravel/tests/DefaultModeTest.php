@@ -10,6 +10,7 @@ use Coatcheck\Laravel\Tests\Support\Site;
 use Illuminate\Auth\GenericUser;
 use Illuminate\Console\Application as Artisan;
 use Illuminate\Foundation\Application;
+use Illuminate\Queue\Queue;
 use Illuminate\Session\Store;
 use Illuminate\Support\Arr;
 use PHPUnit\Framework\Attributes\TestWith;
@@ -189,7 +190,9 @@ final class DefaultModeTest extends DifferentialTestCase
         $cookies = $site->handle($id, $action);
         $site->app->terminate();
         Application::setInstance($outer);
-        Artisan::forgetBootstrappers(); // they would retain thousands of applications and their connections
+        // Laravel's static callbacks would retain thousands of applications and their connections.
+        Artisan::forgetBootstrappers();
+        Queue::createPayloadUsing(null);
         return $cookies['laravel_session'] ?? null;
     }
 }

@@ -209,8 +209,10 @@ func testExpiry(t *testing.T, h handler) {
 	b := startSite(t, h, "", harness.PoolConfig{Ini: []string{"session.gc_maxlifetime=1"}})
 	b.runScript(login)
 	expiry := time.Now().Add(time.Second)
+	// files compares the whole seconds of time(2), which advances only at the kernel's next tick.
+	const maxTickDelay = 100 * time.Millisecond
 	harness.Eventually(t, harness.Timeout, "the lifetime has passed", func() (bool, string) {
-		return time.Now().Unix() > expiry.Unix(), "" // files compares whole seconds
+		return time.Now().Add(-maxTickDelay).Unix() > expiry.Unix(), ""
 	})
 	b.runScript(`
 		a start | true active id1 {user=eve} | true active id1 {}

@@ -69,6 +69,6 @@ func (e *Export) applyVersion(ctx context.Context, s store.ExportedSession) erro
 		}
 		e.Outcomes[Copied]++
 	}
-	e.history.entries[version] = struct{}{}
+	e.history.entries[version] = fingerprint{}
 	return nil
 }

@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"time"
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/fsutil"
 )
@@ -16,13 +17,13 @@ import (
 // deleted session, so only this list distinguishes a logout from a session that it never had.
 type History struct {
 	Path    string
-	entries map[string]struct{}
+	entries map[string]fingerprint // zero if the version is unknown
 }
 
 // LoadHistory reads the history of the migration that identity describes, and creates dir.
 func LoadHistory(dir, identity string) (*History, error) {
 	digest := sha256.Sum256([]byte(identity))
-	h := &History{Path: filepath.Join(dir, fmt.Sprintf("migration-%x", digest[:8])), entries: make(map[string]struct{})}
+	h := &History{Path: filepath.Join(dir, fmt.Sprintf("migration-%x", digest[:8])), entries: make(map[string]fingerprint)}
 	if err := makeTrustedDir(dir); err != nil {
 		return nil, err
 	}
@@ -34,10 +35,26 @@ func LoadHistory(dir, identity string) (*History, error) {
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, err
 	}
-	for entry := range strings.FieldsSeq(string(text)) {
-		h.entries[entry] = struct{}{}
+	for line := range strings.Lines(string(text)) {
+		entry, version := parseHistoryLine(line)
+		h.entries[entry] = version
 	}
 	return h, nil
+}
+
+func formatHistoryLine(entry string, version fingerprint) string {
+	return fmt.Sprintf("%s %x %d\n", entry, version.hash, version.expires.UnixMilli())
+}
+
+// parseHistoryLine returns an unknown version if the line was cut short, as by a full disk.
+func parseHistoryLine(line string) (string, fingerprint) {
+	entry, rest, _ := strings.Cut(strings.TrimSpace(line), " ")
+	var hash uint64
+	var expiresMillis int64
+	if _, err := fmt.Sscanf(rest, "%x %d", &hash, &expiresMillis); err != nil {
+		return entry, fingerprint{}
+	}
+	return entry, fingerprint{hash: hash, expires: time.UnixMilli(expiresMillis)}
 }
 
 // makeTrustedDir is like os.MkdirAll, but creates nothing below a directory that checkTrusted rejects.
@@ -63,8 +80,8 @@ func checkTrusted(path string) error {
 	return err
 }
 
-// add records an entry at once, so that it survives if the process is killed before Save.
-func (h *History) add(entry string) error {
+// add records a new entry at once, so that it survives if the process is killed before Save.
+func (h *History) add(entry string, version fingerprint) error {
 	if h.contains(entry) {
 		return nil
 	}
@@ -72,11 +89,11 @@ func (h *History) add(entry string) error {
 	if err != nil {
 		return err
 	}
-	_, err = file.WriteString(entry + "\n")
+	_, err = file.WriteString(formatHistoryLine(entry, version))
 	if err := errors.Join(err, file.Close()); err != nil {
 		return err
 	}
-	h.entries[entry] = struct{}{}
+	h.entries[entry] = version
 	return nil
 }
 
@@ -85,11 +102,17 @@ func (h *History) contains(entry string) bool {
 	return found
 }
 
+// hasOtherVersion reports whether the entry was recorded with a version that differs from this one.
+func (h *History) hasOtherVersion(entry string, version fingerprint) bool {
+	recorded, found := h.entries[entry]
+	return found && !recorded.matches(version)
+}
+
 // Save persists the history.
 func (h *History) Save() error {
 	var text []byte
-	for entry := range h.entries {
-		text = append(text, entry+"\n"...)
+	for entry, version := range h.entries {
+		text = append(text, formatHistoryLine(entry, version)...)
 	}
 	return fsutil.WriteFile(h.Path, text)
 }

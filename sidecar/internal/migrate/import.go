@@ -17,7 +17,7 @@ type Import struct {
 	Sources    []Source
 	To         *client.Client
 	Prefix     string         // see SessionPrefix
-	History    *History       // the IDs imported so far
+	History    *History       // the sessions imported so far
 	DryRun     bool           // count sessions without writing them
 	AllowEmpty bool           // accept sources without sessions
 	Progress   func(seen int) // optional; called for each session scanned
@@ -29,6 +29,10 @@ type Import struct {
 type fingerprint struct {
 	hash    uint64
 	expires time.Time
+}
+
+func (f fingerprint) matches(other fingerprint) bool {
+	return f.hash == other.hash && f.expires.Sub(other.expires).Abs() < expiryTolerance
 }
 
 // Stats summarizes a pass.
@@ -127,7 +131,7 @@ func (i *Import) copySession(ctx context.Context, s Session, outcomes Tally) err
 	previous, wasSent := i.sent[s.ID]
 	ttl := time.Until(s.Expires)
 	switch {
-	case wasSent && previous.hash == current.hash && current.expires.Sub(previous.expires).Abs() < expiryTolerance:
+	case wasSent && previous.matches(current):
 		outcomes[Unchanged]++
 		return nil
 	case ttl < expiryTolerance: // the daemon may already have dropped its tombstone
@@ -137,9 +141,9 @@ func (i *Import) copySession(ctx context.Context, s Session, outcomes Tally) err
 		outcomes[WouldCopy]++
 		return nil
 	}
-	isLatest := s.Precedence == ReplacesAny || s.Precedence == ReplacesOwn && i.History.contains(s.ID)
+	isLatest := s.Precedence == ReplacesAny || s.Precedence == ReplacesOwn && i.History.hasOtherVersion(s.ID, current)
 	// The ID is recorded first, because a failed request may have been applied.
-	if err := i.History.add(s.ID); err != nil {
+	if err := i.History.add(s.ID, current); err != nil {
 		return fmt.Errorf("record the session in --state-dir: %w", err)
 	}
 	outcome, err := i.send(ctx, s.ID, "data", append([]byte{}, s.Data...), "ttl_ms", ttl.Milliseconds(), "latest", isLatest)
@@ -152,6 +156,7 @@ func (i *Import) copySession(ctx context.Context, s Session, outcomes Tally) err
 	}
 	outcomes[outcome]++
 	i.sent[s.ID] = current
+	i.History.entries[s.ID] = current
 	return nil
 }
 

@@ -30,7 +30,8 @@ type Precedence int
 const (
 	// ReplacesNone suits files, whose expiry follows their modification time.
 	ReplacesNone Precedence = iota
-	// ReplacesOwn replaces a session that the same migration has imported, because a write can shorten a TTL.
+	// ReplacesOwn replaces a session that has changed in the source since the same migration imported it,
+	// because a write can shorten a TTL.
 	ReplacesOwn
 	// ReplacesAny also replaces a session that another command or host has imported.
 	ReplacesAny

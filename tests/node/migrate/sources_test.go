@@ -115,8 +115,15 @@ func TestImport_CopiesWriteThatShortensTTL(t *testing.T) {
 	// Between different servers, the later expiry still decides.
 	stale, staleAddress := startRedis(t)
 	harness.Must(t, stale.Set(t.Context(), key, "n|i:0;", 10*time.Minute).Err())
-	requireSuccess(t, startCLI(t, d, "import", "--once", staleAddress), "1 skipped: newer")
-	requireSuccess(t, startCLI(t, d, "import", "--once", address, staleAddress), "1 skipped: newer")
+	for range 2 {
+		requireSuccess(t, startCLI(t, d, "import", "--once", staleAddress), "1 skipped: newer")
+		requireSuccess(t, startCLI(t, d, "import", "--once", address, staleAddress), "1 skipped: newer")
+	}
+
+	// A write that was copied once does not win again over a later write on another server.
+	harness.Must(t, stale.Set(t.Context(), key, "n|i:3;", 2*time.Hour).Err())
+	requireSuccess(t, startCLI(t, d, "import", "--once", staleAddress), "1 copied")
+	requireSuccess(t, startCLI(t, d, "import", "--once", address), "1 skipped: newer")
 }
 
 func TestImport_PropagatesLogoutAfterKilledPass(t *testing.T) {

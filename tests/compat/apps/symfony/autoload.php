@@ -14,7 +14,7 @@ $autoloader = getenv('COATCHECK_TEST_AUTOLOAD');
 if ($autoloader) {
     require_once $autoloader;
 } else {
-    foreach (['Cache', 'Lock', 'Semaphore', 'HttpFoundation', 'HttpKernel', 'DependencyInjection'] as $component) {
+    foreach (['Cache', 'Console', 'Lock', 'Semaphore', 'HttpFoundation', 'HttpKernel', 'DependencyInjection'] as $component) {
         require_once "Symfony/Component/$component/autoload.php";
     }
     require_once 'Symfony/Bundle/FrameworkBundle/autoload.php';

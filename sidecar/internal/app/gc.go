@@ -43,7 +43,9 @@ const (
 	runtimeMinHeap   = 4 << 20
 
 	// Memory is released when the store has shrunk by a quarter, and by at least minReleaseBytes.
-	minReleaseBytes = 4 << 20
+	// The minimum is low because the last entries of a mass expiry each keep heap spans resident,
+	// which can be over 20 times their own size.
+	minReleaseBytes = 256 << 10
 	releaseInterval = time.Second
 )
 

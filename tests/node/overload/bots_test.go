@@ -198,3 +198,46 @@ func TestBots_FiveMillionWithDefaults(t *testing.T) {
 	})
 	t.Logf("peak RSS %d MiB; afterwards RSS %d MiB and disk %d MiB", d.PeakRSS()>>20, d.RSS()>>20, diskUsage(t, data)>>20)
 }
+
+// The last sessions of a mass expiry are small, but are spread over the whole heap, and each keeps
+// a span resident.
+func TestBots_MemoryIsReleasedAfterTheLastSessionsExpire(t *testing.T) {
+	check.Slow(t)
+	harness.SkipAgentRun(t, "an agent holds no sessions")
+	const (
+		bots          = 250_000
+		survivorEvery = 40
+		// The daemon may keep 16 MiB of garbage under this limit, and the runtime keeps its metadata.
+		maxGrowth       = 32 << 20
+		maxSurvivorHeap = 12 << 20
+	)
+	d := harness.StartDaemon(t, "memory.limit = '128MiB'\n")
+	idleRSS := d.RSS()
+	nc := connect(t, d, "s", 1, handshake)[0]
+	for bot := 0; bot < bots; bot += botBatch {
+		startBotSessions(t, nc, bot)
+	}
+	expireAllBut := func(survives func(bot int) bool) {
+		for first := 0; first < bots; first += botBatch {
+			exchange(t, nc, first, func(bot int) []byte {
+				ttl := time.Millisecond
+				if survives(bot) {
+					ttl = sessionLifetime
+				}
+				return botRequest(bot, "session.commit", "touch", true, "ttl_ms", ttl.Milliseconds())
+			})
+		}
+	}
+	expireAllBut(func(bot int) bool { return bot%survivorEvery == 0 })
+	d.AwaitMetric("coatcheck_sessions", bots/survivorEvery)
+	harness.Eventually(t, harness.Timeout, "the expired sessions are collected", func() (bool, string) {
+		allocated := d.Metric("go_memstats_heap_alloc_bytes")
+		return allocated <= maxSurvivorHeap, fmt.Sprint(allocated, " bytes")
+	})
+	expireAllBut(func(int) bool { return false })
+	d.AwaitMetric("coatcheck_sessions", 0)
+	harness.Eventually(t, harness.Timeout, "memory follows live data", func() (bool, string) {
+		return d.RSS() <= idleRSS+maxGrowth, fmt.Sprint(d.RSS(), " bytes")
+	})
+	t.Logf("RSS %d MiB before and %d MiB afterwards", idleRSS>>20, d.RSS()>>20)
+}

@@ -58,6 +58,27 @@ final class Client implements ClientInterface
         return new self($useExtension ? new ExtensionTransport($options->socket) : new StreamTransport($options));
     }
 
+    /**
+     * Like connect(), for a session handler whose timeout applies with either transport, and to no
+     * other client.
+     *
+     * @param mixed $timeoutMs a number of milliseconds; null or empty for the default
+     * @param array<string, mixed> $options
+     *
+     * @throws InvalidArgumentException if the socket, the timeout or an option is invalid
+     *
+     * @internal
+     */
+    public static function connectForSessions(?string $dsn, mixed $timeoutMs, array $options = []): self
+    {
+        if ($timeoutMs === null || $timeoutMs === '') {
+            return self::connect($dsn, $options);
+        }
+        $timeoutMs = SessionOptions::parseMilliseconds('timeout_ms', $timeoutMs);
+        $client = self::connect($dsn, ['timeout' => $timeoutMs / 1000] + $options);
+        return $client->extensionSocket === null ? $client : new self(new ExtensionTransport($client->extensionSocket, $timeoutMs));
+    }
+
     /** Returns the INI setting coatcheck.socket, or DEFAULT_SOCKET if it is not set. */
     public static function getDefaultSocket(): string
     {

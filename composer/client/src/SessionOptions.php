@@ -137,6 +137,18 @@ final class SessionOptions
         return $joined;
     }
 
+    /**
+     * @throws InvalidArgumentException unless the value is a positive integer of at most a day
+     *
+     * @internal
+     */
+    public static function parseMilliseconds(string $name, mixed $value): int
+    {
+        $maxMs = self::MAX_SECONDS * 1000;
+        return filter_var($value, FILTER_VALIDATE_INT, ['options' => ['min_range' => 1, 'max_range' => $maxMs]])
+            ?: throw self::createInvalidValueError($name, $value, "an integer from 1 to $maxMs");
+    }
+
     private static function parseName(string $name, mixed $value): string
     {
         return is_scalar($value) && strlen((string) $value) <= self::MAX_NAME_BYTES

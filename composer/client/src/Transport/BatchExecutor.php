@@ -220,7 +220,7 @@ final class BatchExecutor
         if ($helloId !== null) {
             $this->connection->enqueue(StreamTransport::encodeHello($helloId), 1);
         }
-        $this->connection->enqueue($this->connection->signals->allowDuringYield(fn () => $this->pool->liveness->prepare($batch)));
+        $this->connection->enqueue($this->connection->signals->allowDuringYield(fn () => $this->pool->liveness->prepare($batch, $this->options)));
         $this->trackBoundLocks($batch);
         $this->connection->enqueue($batch->frames, count($batch->requests));
         $unsent = $this->connection->flush($this->maxResponseBytes(), $deadline);

@@ -39,7 +39,7 @@ final class ConnectionPool
 
     public function __construct(private readonly ConnectOptions $options)
     {
-        $this->liveness = new Liveness($options);
+        $this->liveness = new Liveness();
         $this->blocking = [new Connection($options, $this->liveness)];
     }
 

@@ -49,7 +49,7 @@ final class Liveness
      */
     private \WeakMap $activeBatches;
 
-    public function __construct(private readonly ConnectOptions $options)
+    public function __construct()
     {
         $this->activeBatches = new \WeakMap();
     }
@@ -57,16 +57,18 @@ final class Liveness
     /**
      * Returns the notifications that must precede a batch.
      *
+     * @param ConnectOptions $options those of the batch's client
+     *
      * @throws TransportException if the daemon does not respond in time
      */
-    public function prepare(RequestBatch $batch): string
+    public function prepare(RequestBatch $batch, ConnectOptions $options): string
     {
         $this->resetAfterFork();
         $setLiveness = '';
         foreach ($batch->requests as [$method, $params]) {
             if (Methods::mayBindLock($method, $params)) {
                 $this->activeBatches[$batch] = [];
-                $this->register();
+                $this->register($options);
                 $setLiveness = RequestBatch::encodeNotification('server.set_liveness', ['liveness' => $this->id]);
                 break;
             }
@@ -175,19 +177,19 @@ final class Liveness
      *
      * @throws TransportException if the daemon does not respond in time
      */
-    private function register(): void
+    private function register(ConnectOptions $options): void
     {
         if ($this->id !== 0 || !self::isSupported()) {
             return;
         }
-        $stream = @stream_socket_client("unix://{$this->options->socket}", timeout: $this->options->connectTimeoutSeconds);
+        $stream = @stream_socket_client("unix://$options->socket", timeout: $options->connectTimeoutSeconds);
         if ($stream === false) {
             return;
         }
         stream_set_blocking($stream, false);
         @fwrite($stream, StreamTransport::encodeHello(1, ['liveness' => 0, 'lock_liveness' => true]));
         @stream_socket_shutdown($stream, STREAM_SHUT_WR); // so that it does not occupy a connection slot
-        $id = $this->decodeId($this->peekResponse($stream));
+        $id = $this->decodeId($this->peekResponse($stream, Deadline::in($options->timeoutSeconds)));
         /** @psalm-suppress RedundantCondition another coroutine may have been faster */
         if ($id !== 0 && $this->id === 0) {
             $this->id = $id;
@@ -209,9 +211,8 @@ final class Liveness
      *
      * @throws TransportException if the daemon does not respond in time
      */
-    private function peekResponse($stream): string
+    private function peekResponse($stream, Deadline $deadline): string
     {
-        $deadline = Deadline::in($this->options->timeoutSeconds);
         while (!$deadline->hasExpired()) {
             $remaining = $deadline->remainingMicroseconds();
             $read = [$stream];

@@ -18,7 +18,19 @@ return [
     // Options for Coatcheck\Client\Client::connect(), such as ['timeout' => 2.0] (seconds).
     'options' => [],
 
-    // Applies when SESSION_DRIVER=coatcheck. Set the session lifetime in config/session.php.
+    // Writes sessions both to the store that SESSION_DRIVER names and to coatcheck.
+    'migration' => [
+
+        // "shadow" reads the old store, and "live" reads coatcheck. Null turns dual writes off.
+        'stage' => env('COATCHECK_MIGRATION_STAGE'),
+
+        // The session handler's response timeout while a stage is set. Use 250 in "shadow", so that
+        // a hung daemon hardly delays a page, and null in "live", which must outlast a failover.
+        'timeout_ms' => env('COATCHECK_MIGRATION_TIMEOUT_MS'),
+    ],
+
+    // Applies when SESSION_DRIVER=coatcheck, and during a migration. Set the session lifetime in
+    // config/session.php.
     'session' => [
 
         // The whole session namespace. Null derives it from the prefix above and the Redis and cache

@@ -15,6 +15,7 @@ use Coatcheck\Laravel\RateLimiting\AtomicRateLimiter;
 use Coatcheck\Laravel\Session\CoatcheckSessionHandler;
 use Coatcheck\Laravel\Session\CurrentRequest;
 use Coatcheck\Laravel\Session\DefaultPrefix;
+use Coatcheck\Laravel\Session\DualWriteSessionManager;
 use Coatcheck\Laravel\Session\HandlerRegistry;
 use Coatcheck\Laravel\Session\Labeler;
 use Coatcheck\Laravel\Session\Payload;
@@ -76,6 +77,9 @@ final class CoatcheckServiceProvider extends ServiceProvider
         // stancl/tenancy creates managers of its own, which have only Laravel's drivers.
         $this->callAfterResolving('globalCache', $addCacheDriver);
         $this->app->rebinding('cache', static fn ($app, $cache) => $addCacheDriver($cache));
+        if (filled($config->get('coatcheck.migration.stage'))) {
+            $this->app->extend('session', static fn (SessionManager $sessions) => DualWriteSessionManager::replaceDefault($sessions));
+        }
         $this->callAfterResolving('session', static function (SessionManager $sessions): void {
             $sessions->extend('coatcheck', function ($app) {
                 // After forgetDrivers(), the settings may be another tenant's.
@@ -98,10 +102,7 @@ final class CoatcheckServiceProvider extends ServiceProvider
         $this->app->terminating($this->app->make(HandlerRegistry::class)->endRequest(...));
         $this->app->make('events')->listen(RequestHandled::class, static function (RequestHandled $event): void {
             $session = $event->request->hasSession() ? $event->request->session() : null;
-            $handler = $session?->getHandler();
-            if ($handler instanceof CoatcheckSessionHandler) {
-                $handler->removeStaleCookies($event->response, $session->getName(), $session->getId());
-            }
+            CoatcheckSessionHandler::fromStore($session)?->removeStaleCookies($event->response, $session->getName(), $session->getId());
         });
         if (class_exists(Route::class)) {
             $macros = ['readOnlySession' => CurrentRequest::READ_ONLY, 'mergeSession' => CurrentRequest::MERGE];
@@ -154,8 +155,9 @@ final class CoatcheckServiceProvider extends ServiceProvider
         $settings['merge_keys'] = SessionOptions::joinMergeKeys(Payload::BOOKKEEPING_KEYS, $settings['merge_keys'] ?? []);
         $settings['serialization'] = $config->get('session.serialization', 'php');
         $settings['encrypter'] = $config->get('session.encrypt') ? $app->make('encrypter') : null;
+        $timeoutMs = filled($config->get('coatcheck.migration.stage')) ? $config->get('coatcheck.migration.timeout_ms') : null;
         $createHandler = static fn () => new CoatcheckSessionHandler(
-            $app->make(ClientRegistry::class)->get(),
+            $app->make(ClientRegistry::class)->getForSessions($timeoutMs),
             new SessionOptions(array_intersect_key($settings, SessionOptions::DEFAULTS)),
             new CurrentRequest($settings['read_only'] ?? [], $settings['merge'] ?? [], $tracker),
             $app->make('log'),

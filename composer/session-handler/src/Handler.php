@@ -7,6 +7,7 @@ namespace Coatcheck\Session;
 use Coatcheck\Client\Client;
 use Coatcheck\Client\ClientInterface;
 use Coatcheck\Client\ManagedSession;
+use Coatcheck\Client\ManagedSessionHandlerInterface;
 use Coatcheck\Client\Reason;
 use Coatcheck\Client\RequestContext;
 use Coatcheck\Client\SessionLabel;
@@ -40,7 +41,7 @@ use Coatcheck\InvalidArgumentException;
  * - Repeated calls to write() and close() are safe.
  */
 final class Handler implements
-    \SessionHandlerInterface,
+    ManagedSessionHandlerInterface,
     \SessionIdInterface,
     \SessionUpdateTimestampHandlerInterface
 {
@@ -167,7 +168,7 @@ final class Handler implements
             $this->warn($id, 'did not destroy', 'a fatal error interrupted decoding; check memory_limit');
             return true;
         }
-        $session = $this->session?->id === $id ? $this->session : $this->createSession($id);
+        $session = $this->findSession($id) ?? $this->createSession($id);
         return $this->runOrWarn($id, 'destroy', $session->destroy(...));
     }
 
@@ -240,11 +241,17 @@ final class Handler implements
         return new UserSessions($this->client, $this->settings->session->prefix, $label, (string) session_id());
     }
 
+    /** @internal */
+    public function findSession(#[\SensitiveParameter] string $id): ?ManagedSession
+    {
+        return $this->session?->id === $id ? $this->session : null;
+    }
+
     /** Reuses the client unless the connection settings have changed. */
     private function connect(Settings $settings): void
     {
         if ($this->client === null || !$settings->hasSameConnection($this->settings)) {
-            $this->client = Client::connect($settings->socket, $settings->connection);
+            $this->client = Client::connectForSessions($settings->socket, $settings->timeoutMs, $settings->connection);
         }
         $this->settings = $settings;
     }

@@ -23,10 +23,10 @@ final class Settings
         'lock_wait', 'lock_lease', 'lock_failure', 'session_locking', 'prefix', 'timeout_ms', 'connect_timeout_ms',
         'merge_keys', 'label_key',
     ];
-    private const MAX_MS = 86_400_000;
 
     public readonly string $socket;
     public readonly SessionOptions $session;
+    public readonly ?int $timeoutMs;
 
     /** @var array<string, mixed> the options of Client::connect() */
     public readonly array $connection;
@@ -62,11 +62,10 @@ final class Settings
             'lock_failure' => $options['lock_failure'],
         ], $directory);
         $connection = array_intersect_key($options, ['transport' => true]);
-        foreach (['connect_timeout', 'timeout'] as $name) {
-            if (isset($options["{$name}_ms"])) {
-                $connection[$name] = self::parseMilliseconds("{$name}_ms", $options["{$name}_ms"]) / 1000;
-            }
+        if (isset($options['connect_timeout_ms'])) {
+            $connection['connect_timeout'] = SessionOptions::parseMilliseconds('connect_timeout_ms', $options['connect_timeout_ms']) / 1000;
         }
+        $this->timeoutMs = isset($options['timeout_ms']) ? SessionOptions::parseMilliseconds('timeout_ms', $options['timeout_ms']) : null;
         $this->connection = $connection;
     }
 
@@ -111,7 +110,7 @@ final class Settings
     /** Reports whether a client created with $other can be reused for these settings. */
     public function hasSameConnection(self $other): bool
     {
-        return $this->socket === $other->socket && $this->connection === $other->connection;
+        return $this->socket === $other->socket && $this->timeoutMs === $other->timeoutMs && $this->connection === $other->connection;
     }
 
     /**
@@ -124,11 +123,5 @@ final class Settings
         if ($unknown !== null) {
             throw SessionOptions::createUnknownOptionError($unknown, $known);
         }
-    }
-
-    private static function parseMilliseconds(string $name, mixed $value): int
-    {
-        return filter_var($value, FILTER_VALIDATE_INT, ['options' => ['min_range' => 1, 'max_range' => self::MAX_MS]])
-            ?: throw SessionOptions::createInvalidValueError($name, $value, 'an integer from 1 to ' . self::MAX_MS);
     }
 }

@@ -4,6 +4,8 @@ declare(strict_types=1);
 
 namespace Coatcheck\Session;
 
+use Coatcheck\Client\Migration\DualWriteHandler;
+use Coatcheck\Client\Migration\Stage;
 use Coatcheck\InvalidArgumentException;
 
 if (!\function_exists(__NAMESPACE__ . '\\register')) {
@@ -30,5 +32,45 @@ if (!\function_exists(__NAMESPACE__ . '\\register')) {
         // A shutdown function would write the session before destructors have changed it.
         \session_set_save_handler($handler, false);
         return $handler;
+    }
+
+    /**
+     * Registers a save handler that writes both the site's old store and coatcheck. Call it before
+     * session_start(), and leave session.save_handler and session.save_path as they are.
+     *
+     * @param Stage|string $stage "shadow" reads the old store, and "live" reads coatcheck
+     * @param array<string, mixed> $options as for register()
+     * @param \SessionHandlerInterface|null $old the site's own handler; by default session.save_handler
+     * @return Handler coatcheck's handler, for userSessions() and lastError()
+     *
+     * @throws InvalidArgumentException if the stage or an option is invalid, or the old handler
+     *     cannot be wrapped
+     * @throws \LogicException if PHP does not accept the handler
+     */
+    function migrate(Stage|string $stage, array $options = [], ?\SessionHandlerInterface $old = null): Handler
+    {
+        $stage = Stage::parse($stage);
+        if (\session_status() === PHP_SESSION_ACTIVE) {
+            throw new \LogicException('coatcheck: the session has already started; call migrate() before '
+                . 'session_start(), and turn session.auto_start off');
+        }
+        $module = \strtolower((string) \ini_get('session.save_handler'));
+        if ($old === null && $module === 'user') {
+            throw new InvalidArgumentException('a session handler is already registered; pass it to migrate() as $old, '
+                . 'or set session.save_handler to a built-in handler, such as files, redis or memcached');
+        }
+        $old ??= new \SessionHandler();
+        if ($old instanceof \SessionHandler && $module === 'coatcheck') {
+            throw DualWriteHandler::createSelfMigrationError();
+        }
+        $coatcheck = new Handler($options);
+        $isSavePathAddress = !\in_array($module, ['files', 'user', 'coatcheck'], true);
+        // As in register(), there is no shutdown function.
+        $isAccepted = \session_set_save_handler(new DualWriteHandler($stage, $old, $coatcheck, $isSavePathAddress), false);
+        if (!$isAccepted || \ini_get('session.save_handler') !== 'user') {
+            throw new \LogicException('coatcheck: PHP has ignored the session handler; call migrate() before any '
+                . 'output, and set session.save_handler with php_value, not php_admin_value');
+        }
+        return $coatcheck;
     }
 }

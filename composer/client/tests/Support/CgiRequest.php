@@ -67,7 +67,7 @@ final class CgiRequest
     /** Waits for the request to finish and returns its headers and body. */
     public function wait(): string
     {
-        while ($this->readSome()) {
+        while ($this->process !== null && $this->readSome()) {
             continue;
         }
         if ($this->process !== null) {

@@ -4,6 +4,7 @@ declare(strict_types=1);
 
 namespace Coatcheck\Laravel\Console;
 
+use Coatcheck\Client\Migration\Stage;
 use Coatcheck\Exception as CoatcheckException;
 use Coatcheck\Laravel\ClientRegistry;
 use Coatcheck\Laravel\Session\CoatcheckSessionHandler;
@@ -20,20 +21,25 @@ final class StatusCommand extends Command
 
     protected $description = 'Show the status of the coatcheck daemon and the active drivers';
 
-    /** @throws \Coatcheck\InvalidArgumentException if the DSN or a client option is invalid */
+    /** @throws \Coatcheck\InvalidArgumentException if the DSN, a client option or the migration is invalid */
     public function handle(ClientRegistry $clients): int
     {
+        $config = $this->laravel->make('config');
+        $stage = Stage::parseOptional($config->get('coatcheck.migration.stage'));
+        if ($stage !== null) {
+            $this->laravel->make('session')->driver(); // throws if the driver cannot be wrapped
+        }
         try {
             $status = $clients->get($this->option('dsn'))->status();
         } catch (CoatcheckException $e) {
             $this->error($e->getMessage());
             return 1;
         }
+        $status['migration_stage'] = $stage?->value ?? 'none';
         if ($this->option('json')) {
             $this->line((string) json_encode($status));
             return 0;
         }
-        $config = $this->laravel->make('config');
         $store = $config->get('cache.default');
         $status['cache'] = $config->get("cache.stores.$store.driver", $store);
         $status['session'] = $config->get('session.driver');
@@ -46,7 +52,8 @@ final class StatusCommand extends Command
             $status,
         ));
         foreach (['cache' => $this->cacheVariable(), 'session' => 'SESSION_DRIVER'] as $service => $variable) {
-            if ($status[$service] !== 'coatcheck') {
+            $isMigrating = $service === 'session' && $stage !== null;
+            if ($status[$service] !== 'coatcheck' && !$isMigrating) {
                 $this->warn("The default $service driver is {$status[$service]}. To use coatcheck, set $variable=coatcheck"
                     . ' in .env and run: php artisan config:clear');
             }

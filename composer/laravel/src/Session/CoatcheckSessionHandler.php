@@ -7,6 +7,7 @@ namespace Coatcheck\Laravel\Session;
 use Coatcheck\BusyException;
 use Coatcheck\Client\ClientInterface;
 use Coatcheck\Client\ManagedSession;
+use Coatcheck\Client\ManagedSessionHandlerInterface;
 use Coatcheck\Client\Reason;
 use Coatcheck\Client\SessionHandle;
 use Coatcheck\Client\SessionHistory;
@@ -17,6 +18,7 @@ use Coatcheck\Client\UserSessions;
 use Coatcheck\Exception as CoatcheckException;
 use Coatcheck\RefusedException;
 use Illuminate\Contracts\Auth\Authenticatable;
+use Illuminate\Contracts\Session\Session;
 use Illuminate\Session\ExistenceAwareInterface;
 use Psr\Log\LoggerInterface;
 use Symfony\Component\HttpFoundation\Response;
@@ -41,7 +43,7 @@ use Symfony\Component\HttpFoundation\Response;
  * - The lock is released as soon as the process exits.
  * - Data is tracked by ID and never moves between IDs, so a worker can reuse the handler.
  */
-final class CoatcheckSessionHandler implements \SessionHandlerInterface, ExistenceAwareInterface
+final class CoatcheckSessionHandler implements ManagedSessionHandlerInterface, ExistenceAwareInterface
 {
     /** @var array<string, ManagedSession|null> indexed by ID; null if this request destroyed it */
     private array $sessions = [];
@@ -82,6 +84,20 @@ final class CoatcheckSessionHandler implements \SessionHandlerInterface, Existen
     ) {
         $this->replacedIds = new ReplacedIds($client, $options->waitSeconds);
         $this->history = new SessionHistory($options);
+    }
+
+    /**
+     * Returns the handler behind a store, also during a migration, or null for another driver.
+     *
+     * @internal
+     */
+    public static function fromStore(?Session $store): ?self
+    {
+        $handler = $store?->getHandler();
+        if ($handler instanceof DualWriteSessionHandler) {
+            return $handler->coatcheckHandler();
+        }
+        return $handler instanceof self ? $handler : null;
     }
 
     public function open(string $path, string $name): bool
@@ -255,6 +271,12 @@ final class CoatcheckSessionHandler implements \SessionHandlerInterface, Existen
                 $response->headers->removeCookie($cookie->getName(), $cookie->getPath(), $cookie->getDomain());
             }
         }
+    }
+
+    /** @internal */
+    public function findSession(#[\SensitiveParameter] string $id): ?ManagedSession
+    {
+        return $this->sessions[$id] ?? null;
     }
 
     /** The daemon removes expired sessions itself. */

@@ -72,7 +72,7 @@ final class CurrentRequest
             return false;
         }
         $store = $this->session();
-        return $store?->getHandler() === $handler && $store->getId() !== $id;
+        return CoatcheckSessionHandler::fromStore($store) === $handler && $store->getId() !== $id;
     }
 
     /** @param list<string> $paths */

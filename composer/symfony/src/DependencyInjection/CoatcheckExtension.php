@@ -6,6 +6,7 @@ namespace Coatcheck\Symfony\DependencyInjection;
 
 use Coatcheck\Client\Client;
 use Coatcheck\Client\ClientInterface;
+use Coatcheck\Client\Migration\Stage;
 use Coatcheck\Symfony\Cache\CoatcheckAdapter;
 use Coatcheck\Symfony\Cache\CoatcheckTagAwareAdapter;
 use Coatcheck\Symfony\Command\LocksCommand;
@@ -18,6 +19,7 @@ use Coatcheck\Symfony\Lock\CoatcheckStore;
 use Coatcheck\Symfony\Lock\SemaphoreStore;
 use Coatcheck\Symfony\RequestResetter;
 use Coatcheck\Symfony\Session\CoatcheckSessionHandler;
+use Coatcheck\Symfony\Session\DualWriteSessionHandler;
 use Coatcheck\Symfony\Session\SessionRegistry;
 use Symfony\Component\Cache\Adapter\AbstractAdapter;
 use Symfony\Component\Console\Command\Command;
@@ -40,6 +42,7 @@ use Symfony\Component\Semaphore\PersistingStoreInterface as SemaphoreStoreInterf
  * - coatcheck.semaphore.store, for a SemaphoreFactory
  * - coatcheck.session_handler, for use in framework.session.handler_id
  * - coatcheck.session_registry, autowired as SessionRegistry
+ * - during a migration, a decorator of session.handler
  * - a listener that names the route for the contention report, and a panel of the profiler
  * - the commands coatcheck:status and coatcheck:locks
  *
@@ -75,6 +78,7 @@ final class CoatcheckExtension extends Extension
             foreach ([StatusCommand::class, LocksCommand::class] as $command) {
                 $container->register($command, $command)->addArgument($client)->addTag('console.command');
             }
+            $container->getDefinition(StatusCommand::class)->addArgument($config['migration']['stage']);
         }
         if (interface_exists(SemaphoreStoreInterface::class)) {
             $container->register('coatcheck.semaphore.store', SemaphoreStore::class)
@@ -90,6 +94,9 @@ final class CoatcheckExtension extends Extension
         self::addLocks($container, $config['lock']);
         if (class_exists(AbstractSessionHandler::class)) {
             self::addSessions($container, $config['session']['prefix']);
+        }
+        if ($config['migration']['stage'] !== null) {
+            self::addMigration($container, $config['dsn'], $config['migration']);
         }
         if ($config['cache']['bucket'] === null) {
             $adapters = ['cache.adapter.coatcheck', 'cache.adapter.coatcheck_tag_aware'];
@@ -130,6 +137,22 @@ final class CoatcheckExtension extends Extension
         $container->register('coatcheck.session_registry', SessionRegistry::class)
             ->setArguments([$client, $prefix === null ? null : (string) $prefix, $requests]);
         $container->setAlias(SessionRegistry::class, 'coatcheck.session_registry');
+    }
+
+    /** @param array{stage: mixed, timeout_ms: mixed} $config */
+    private static function addMigration(ContainerBuilder $container, mixed $dsn, array $config): void
+    {
+        $isKnownAtCompileTime = $container->resolveEnvPlaceholders($config['stage']) === $config['stage'];
+        if ($isKnownAtCompileTime) {
+            Stage::parseOptional($config['stage']); // a typo fails the deployment instead of its requests
+        }
+        $client = (new Definition(Client::class, [$dsn, $config['timeout_ms']]))->setFactory([Client::class, 'connectForSessions']);
+        $container->getDefinition('coatcheck.session_handler')->replaceArgument(0, $client);
+        // As the innermost decorator, it stores the same bytes as either handler would on its own.
+        $container->register('coatcheck.migration_handler', \SessionHandlerInterface::class)
+            ->setDecoratedService('session.handler', null, PHP_INT_MAX)
+            ->setFactory([DualWriteSessionHandler::class, 'wrap'])
+            ->setArguments([$config['stage'], new Reference('.inner'), new Reference('coatcheck.session_handler')]);
     }
 
     /**

@@ -23,6 +23,7 @@ final class Configuration implements ConfigurationInterface
             ->info('The daemon socket, with options for Client::connect() in the query; default: coatcheck.socket in php.ini.')
             ->defaultNull();
         $root->append(self::createCacheNode())->append(self::createLockNode())->append(self::createSessionNode());
+        $root->append(self::createMigrationNode());
         return $tree;
     }
 
@@ -85,6 +86,20 @@ final class Configuration implements ConfigurationInterface
             ->defaultValue([]);
         $section->children()->variableNode('firewall_contexts')
             ->info('The firewall contexts whose user labels the session, in order of precedence; default: all.')
+            ->defaultNull();
+        return $section;
+    }
+
+    private static function createMigrationNode(): ArrayNodeDefinition
+    {
+        $section = self::createSection('migration');
+        // Scalar nodes would reject an optional environment variable, as in %env(default::STAGE)%.
+        $section->children()->variableNode('stage')
+            ->info('Writes sessions both to framework.session.handler_id and to coatcheck. shadow: read the old store; '
+                . 'live: read coatcheck.')
+            ->defaultNull();
+        $section->children()->variableNode('timeout_ms')
+            ->info("The session handler's response timeout while a stage is set. Use 250 in shadow, and the default in live.")
             ->defaultNull();
         return $section;
     }

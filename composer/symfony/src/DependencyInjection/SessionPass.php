@@ -33,7 +33,9 @@ final class SessionPass implements CompilerPassInterface
         $container->setParameter('coatcheck.session.options', $options);
 
         $registry = $container->getDefinition('coatcheck.session_registry');
-        $isHandlerIdDsn = $container->hasAlias('session.handler')
+        // During a migration, handler_id names the old store.
+        $isHandlerIdDsn = !$container->hasDefinition('coatcheck.migration_handler')
+            && $container->hasAlias('session.handler')
             && (string) $container->getAlias('session.handler') === 'session.abstract_handler';
         if ($isHandlerIdDsn) {
             [, $prefix, $requests] = $registry->getArguments();

@@ -7,6 +7,7 @@ namespace Coatcheck\Symfony\Session;
 use Coatcheck\Client\ClientInterface;
 use Coatcheck\Client\ExceptionFactory;
 use Coatcheck\Client\ManagedSession;
+use Coatcheck\Client\ManagedSessionHandlerInterface;
 use Coatcheck\Client\Process;
 use Coatcheck\Client\Reason;
 use Coatcheck\Client\RequestContext;
@@ -35,7 +36,7 @@ use Symfony\Component\HttpFoundation\Session\Storage\Handler\AbstractSessionHand
  *   conditional.
  * - Every write labels the session with its user; see SessionRegistry.
  */
-final class CoatcheckSessionHandler extends AbstractSessionHandler
+final class CoatcheckSessionHandler extends AbstractSessionHandler implements ManagedSessionHandlerInterface
 {
     /** The key of the attribute bag in $_SESSION. */
     private const ATTRIBUTES = '_sf2_attributes';
@@ -211,6 +212,12 @@ final class CoatcheckSessionHandler extends AbstractSessionHandler
         return 0;
     }
 
+    /** @internal */
+    public function findSession(#[\SensitiveParameter] string $id): ?ManagedSession
+    {
+        return $this->session?->id === $id ? $this->session : $this->history->find($id);
+    }
+
     protected function doRead(#[\SensitiveParameter] string $sessionId): string
     {
         if (!SessionParams::isValidId($sessionId)) {
@@ -319,11 +326,6 @@ final class CoatcheckSessionHandler extends AbstractSessionHandler
         $request = $this->requests?->getMainRequest();
         // A route can override the locking mode with the _session_locking attribute.
         return SessionOptions::parseLockingMode($request?->attributes->get('_session_locking') ?? $this->options->locking);
-    }
-
-    private function findSession(#[\SensitiveParameter] string $id): ?ManagedSession
-    {
-        return $this->session?->id === $id ? $this->session : $this->history->find($id);
     }
 
     /** MigratingSessionHandler writes without reading first, but a write needs a fencing token. */

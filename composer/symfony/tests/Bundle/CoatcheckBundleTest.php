@@ -6,6 +6,7 @@ namespace Coatcheck\Symfony\Tests\Bundle;
 
 use Coatcheck\Client\Client;
 use Coatcheck\Client\Tests\Support\Daemon;
+use Coatcheck\Client\Tests\Support\Thrown;
 use Coatcheck\Symfony\Cache\CoatcheckAdapter;
 use Coatcheck\Symfony\Cache\CoatcheckTagAwareAdapter;
 use Coatcheck\Symfony\DependencyInjection\Configuration;
@@ -65,6 +66,19 @@ final class CoatcheckBundleTest extends TestCase
             restore_exception_handler();
         }
         (new Filesystem())->remove($this->directory);
+    }
+
+    public function testMigrationIsValidatedAndShownInStatus(): void
+    {
+        $typo = Thrown::by(fn () => $this->boot(['migration' => ['stage' => 'dual']]), \InvalidArgumentException::class);
+        self::assertStringContainsString('valid stages are shadow and live', $typo->getMessage());
+
+        $container = $this->boot(['migration' => ['stage' => 'shadow']]);
+        $status = new CommandTester((new Application($this->kernel))->find('coatcheck:status'));
+        $status->execute([]);
+        self::assertMatchesRegularExpression('/migration_stage +shadow/', $status->getDisplay());
+        $error = Thrown::by(static fn () => $container->get('test.session_handler'), \InvalidArgumentException::class);
+        self::assertStringContainsString('from coatcheck to itself', $error->getMessage());
     }
 
     public function testOnlyPoolsOfStateSurviveAFullDaemon(): void

@@ -36,6 +36,8 @@ final class ApplicationTest extends TestCase
     /** @var array<string, string> the session cookie of each browser */
     private array $cookies = [];
 
+    private string $stage = '';
+
     public static function setUpBeforeClass(): void
     {
         self::$directory = getenv('COATCHECK_TEST_DIR') . '/accounts';
@@ -214,6 +216,53 @@ final class ApplicationTest extends TestCase
         $holder->releaseSession($this->cookies['laptop'], $token, self::PREFIX);
     }
 
+    /** @return array<string, array{bool}> */
+    public static function encryptionModes(): array
+    {
+        return ['plain' => [false], 'encrypted' => [true]];
+    }
+
+    /** @dataProvider encryptionModes */
+    #[DataProvider('encryptionModes')]
+    public function testMigrationCopiesUnchangedSessionsBothWays(bool $isEncrypted): void
+    {
+        if ($isEncrypted) {
+            TestEnvironment::requirePhpExtensions('sodium');
+            $this->config['encrypt'] = true;
+        }
+        $this->migrateFromFiles();
+        $this->logIn('laptop', 'alice');
+        $file = self::$directory . "/sess_{$this->cookies['laptop']}";
+        self::assertSame([0, 0], $this->countSessions());
+
+        foreach (['shadow', 'live'] as $this->stage) {
+            $this->request('laptop', '/public/set');
+            self::assertStringEqualsFile($file, $this->readStoredData('laptop'));
+            self::assertSame($isEncrypted, !str_contains($this->readStoredData('laptop'), 'alice'));
+            self::assertSame('alice', $this->whoami('laptop'));
+            self::assertSame([1, 0], $this->countSessions());
+            unlink($file);
+        }
+        self::assertStringEndsWith('[1]', $this->request('phone', '/public/endOthers', ['user' => 'alice']));
+    }
+
+    public function testMigrationSetsNoCookieOnAnonymousPage(): void
+    {
+        $this->migrateFromFiles();
+        foreach (['', 'shadow', 'live'] as $this->stage) {
+            self::assertStringNotContainsString('Set-Cookie', $this->request('laptop', '/public/set'), $this->stage);
+        }
+        self::assertStringNotContainsString('coatcheck', file_get_contents(self::$directory . '/log'));
+    }
+
+    private function migrateFromFiles(): void
+    {
+        $this->config['coatcheck']['migration'] = ['stage' => '%env(default::STAGE)%'];
+        $this->config['session'] = [
+            'handler_id' => 'session.handler.native_file', 'save_path' => self::$directory, 'metadata_update_threshold' => 3600,
+        ];
+    }
+
     private static function createRegistry(): SessionRegistry
     {
         return new SessionRegistry(self::client(), self::PREFIX);
@@ -272,6 +321,7 @@ final class ApplicationTest extends TestCase
             'ROUTE' => $path,
             'CONFIG' => json_encode($this->config),
             'DIRECTORY' => self::$directory,
+            'STAGE' => $this->stage,
             'SOCKET' => Daemon::sharedSocket(),
             'SHELL_VERBOSITY' => '1', // makes the default logger report warnings
             'COATCHECK_TEST_AUTOLOAD' => (string) getenv('COATCHECK_TEST_AUTOLOAD'),

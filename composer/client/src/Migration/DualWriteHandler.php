@@ -1,0 +1,353 @@
+<?php
+
+declare(strict_types=1);
+
+namespace Coatcheck\Client\Migration;
+
+use Coatcheck\Client\ManagedSessionHandlerInterface;
+use Coatcheck\Client\SavePath;
+use Coatcheck\Client\SessionLockState;
+use Coatcheck\Client\SessionParams;
+use Coatcheck\InvalidArgumentException;
+
+/**
+ * Writes sessions to a site's old store and to coatcheck, and serves them from the stage's primary.
+ *
+ * - Both stages read coatcheck first and write it last. Its lock therefore covers the reads and
+ *   writes of the old store, and hosts in different stages exclude each other.
+ * - The primary's results, warnings and exceptions reach the application unchanged. The secondary's
+ *   never do; see SecondaryGuard.
+ * - A store that could not be read is not written, but a logout is still attempted there.
+ * - A request that waited while the session was destroyed has coatcheck's temporary copy. It leaves
+ *   the old store alone, where it would find no session, or write the destroyed one back.
+ *
+ * @internal
+ */
+class DualWriteHandler implements \SessionHandlerInterface, \SessionIdInterface, \SessionUpdateTimestampHandlerInterface
+{
+    private readonly SecondaryGuard $guard;
+
+    /** @var array{string, string}|null the arguments of open(), until close(). Laravel calls neither. */
+    private ?array $openArguments = null;
+
+    /** PHP's built-in handlers must not be called after they have failed to open. */
+    private bool $hasOldStoreFailedToOpen = false;
+
+    /** The request's session, from its read until it is written or destroyed. */
+    private ?StoredVersions $current = null;
+
+    /** The result of validateId(), until read() consumes it. */
+    private StoredVersions|\Throwable|null $prefetched = null;
+
+    /**
+     * @param bool $isSavePathAddress whether session.save_path names the old store's server. Otherwise
+     *     a directory in it selects coatcheck's namespace, as it will after the migration
+     *
+     * @throws InvalidArgumentException if the old handler already uses coatcheck
+     */
+    public function __construct(
+        private readonly Stage $stage,
+        protected readonly \SessionHandlerInterface $old,
+        private readonly ManagedSessionHandlerInterface $coatcheck,
+        private readonly bool $isSavePathAddress = false,
+    ) {
+        if ($old instanceof ManagedSessionHandlerInterface || $old instanceof self) {
+            throw self::createSelfMigrationError();
+        }
+        $this->guard = new SecondaryGuard($stage);
+    }
+
+    public static function createSelfMigrationError(): InvalidArgumentException
+    {
+        return new InvalidArgumentException('cannot migrate sessions from coatcheck to itself; select the old store, '
+            . 'such as Redis, memcached, files or a database, or remove the migration stage');
+    }
+
+    public function open(string $path, string $name): bool
+    {
+        if ($this->openArguments !== null) {
+            $this->close(); // PHP does not in session_reset(), nor while an exception is pending
+        }
+        $this->openArguments = [$path, $name];
+        $isDirectory = !$this->isSavePathAddress && !SavePath::isSocket($path) && SavePath::resolveDirectory($path) !== null;
+        $coatcheckResult = $this->callCoatcheck('open', '', fn () => $this->coatcheck->open($isDirectory ? $path : '', $name));
+        $oldResult = $this->openOldStore();
+        return $this->selectPrimary($oldResult, $coatcheckResult) !== false;
+    }
+
+    public function close(): bool
+    {
+        $this->openArguments = null;
+        $this->current = null;
+        $this->prefetched = null;
+        try {
+            $oldResult = $this->callOldStore('close', '', $this->old->close(...));
+        } finally {
+            $coatcheckResult = $this->callCoatcheck('close', '', $this->coatcheck->close(...));
+        }
+        return $this->selectPrimary($oldResult, $coatcheckResult) !== false;
+    }
+
+    /** @throws \RuntimeException if PHP cannot generate an ID */
+    public function create_sid(): string // phpcs:ignore PSR1.Methods.CamelCapsMethodName
+    {
+        /** @psalm-suppress UndefinedInterfaceMethod see usesCustomIds() */
+        $id = $this->usesCustomIds() ? $this->old->create_sid() : session_create_id();
+        return $id ?: throw new \RuntimeException('coatcheck: failed to generate a session ID; check the random source');
+    }
+
+    public function validateId(#[\SensitiveParameter] string $id): bool
+    {
+        $isCollisionCheck = $this->current !== null; // a read would move the locks to the other ID
+        $isMalformed = !SessionParams::isValidId($id) && !$this->usesCustomIds();
+        if ($isCollisionCheck || $isMalformed) {
+            return false;
+        }
+        try {
+            $this->prefetched = $this->fetchIfExists($id);
+        } catch (\Throwable $exception) {
+            $this->prefetched = $exception; // if this method threw, PHP would replace the cookie
+        }
+        return $this->prefetched !== null;
+    }
+
+    /**
+     * @param string|null $id Laravel applications pass null for a user who has never logged in
+     *
+     * @psalm-suppress MethodSignatureMismatch PHP allows a wider parameter type
+     */
+    public function read(#[\SensitiveParameter] ?string $id): string|false
+    {
+        $prefetched = $this->prefetched;
+        $this->prefetched = null;
+        if ($prefetched instanceof \Throwable) {
+            throw $prefetched;
+        }
+        $id ??= '';
+        $versions = $prefetched?->id === $id ? $prefetched : $this->completeRead($this->beginRead($id));
+        $isOtherVisitor = $this->openArguments !== null && $this->current !== null && $this->current->id !== $id;
+        if (!$isOtherVisitor) {
+            $this->current = $versions;
+        }
+        return $versions->served;
+    }
+
+    /** @psalm-suppress MethodSignatureMismatch PHP allows a wider parameter type */
+    public function write(#[\SensitiveParameter] ?string $id, #[\SensitiveParameter] string $data): bool
+    {
+        $id ??= '';
+        return $this->saveToBoth($id, static fn (\SessionHandlerInterface $store) => $store->write($id, $data));
+    }
+
+    /** Also copies the session to a secondary that has another version, because some visitors only read. */
+    public function updateTimestamp(#[\SensitiveParameter] string $id, #[\SensitiveParameter] string $data): bool
+    {
+        $versions = $this->current?->id === $id ? $this->current : null;
+        if ($versions !== null && $versions->differ() && $this->isOutdated($versions)) {
+            return true; // the request that changed the session has refreshed it
+        }
+        // Symfony's MarshallingSessionHandler does not encrypt $data.
+        $served = $versions === null ? $data : (string) $versions->served;
+        return $this->saveToBoth(
+            $id,
+            static fn (\SessionHandlerInterface $store, ?string $stored) => $stored === null || $stored === $served
+                ? self::touch($store, $id, $served)
+                : $store->write($id, $served),
+        );
+    }
+
+    /** @psalm-suppress MethodSignatureMismatch PHP allows a wider parameter type */
+    public function destroy(#[\SensitiveParameter] ?string $id): bool
+    {
+        $id ??= '';
+        $versions = $this->takeVersions($id);
+        if ($this->stage === Stage::Shadow && $versions?->differ()) {
+            // Waiters get coatcheck's version, and only a session that it has leaves a tombstone.
+            $session = $this->coatcheck->findSession($id);
+            $this->callCoatcheck('write', $id, static fn () => $session?->commit((string) $versions->old, release: false));
+        }
+        try {
+            $oldResult = $this->hasTemporaryCopy($id) ? true : $this->callOldStore('destroy', $id, fn () => $this->destroyInOldStore($id));
+        } finally {
+            $coatcheckResult = $this->callCoatcheck('destroy', $id, fn () => $this->coatcheck->destroy($id));
+        }
+        return $this->selectPrimary($oldResult, $coatcheckResult) !== false;
+    }
+
+    /** The daemon removes expired sessions itself. */
+    public function gc(int $max_lifetime): int|false
+    {
+        $oldResult = $this->callOldStore('expire', '', fn () => $this->old->gc($max_lifetime));
+        return $this->selectPrimary($oldResult, 0) === false ? false : (int) $oldResult;
+    }
+
+    private function openOldStore(): bool
+    {
+        $this->hasOldStoreFailedToOpen = false;
+        $isOpen = $this->callOldStore('open', '', fn () => $this->old->open(...$this->openArguments)) !== false;
+        $this->hasOldStoreFailedToOpen = !$isOpen;
+        return $isOpen;
+    }
+
+    /** Reports whether the primary is a handler that generates its own IDs. */
+    private function usesCustomIds(): bool
+    {
+        return $this->stage === Stage::Shadow && !self::isBuiltIn($this->old) && method_exists($this->old, 'create_sid');
+    }
+
+    /** Returns null if the primary has no such session. A failed read counts as a session, which keeps the cookie. */
+    private function fetchIfExists(#[\SensitiveParameter] string $id): ?StoredVersions
+    {
+        // The handlers defer their errors to read(), so false is not a failure here.
+        $isInCoatcheck = $this->callCoatcheck('read', $id, fn () => $this->coatcheck->validateId($id) ?: null) === true;
+        if ($this->stage === Stage::Live || $this->hasTemporaryCopy($id)) {
+            return $isInCoatcheck ? $this->completeRead($this->beginRead($id)) : null;
+        }
+        $versions = $this->beginRead($id);
+        if (method_exists($this->old, 'validateId') && !$this->hasTemporaryCopy($id)) {
+            return $this->old->validateId($id) ? $this->completeRead($versions) : null;
+        }
+        // A read cannot tell an empty session from a missing one, but coatcheck can.
+        $isKnownToBeEmpty = $isInCoatcheck && $versions->coatcheck === '';
+        if ($this->completeRead($versions)->served !== '' || $isKnownToBeEmpty) {
+            return $versions;
+        }
+        $this->undoOldStoreRead($id);
+        return null;
+    }
+
+    /** The files handler has created a file, and others would not move their lock to the next ID. */
+    private function undoOldStoreRead(#[\SensitiveParameter] string $id): void
+    {
+        if ($this->openArguments === null) {
+            return;
+        }
+        if ($this->old instanceof \SessionHandler) {
+            $this->old->destroy($id);
+        }
+        $this->old->close();
+        $this->openOldStore();
+    }
+
+    /** Locks and reads the session in coatcheck. */
+    private function beginRead(#[\SensitiveParameter] string $id): StoredVersions
+    {
+        $versions = new StoredVersions($id);
+        $versions->coatcheck = $this->callCoatcheck('read', $id, fn () => $this->coatcheck->read($id));
+        return $versions;
+    }
+
+    /** Reads the old store, and selects the version to serve. */
+    private function completeRead(StoredVersions $versions): StoredVersions
+    {
+        $id = $versions->id;
+        $hasPrimaryFailed = $this->stage === Stage::Live && $versions->coatcheck === false;
+        if ($hasPrimaryFailed || $this->hasTemporaryCopy($id)) {
+            $versions->served = $versions->coatcheck;
+            return $versions;
+        }
+        $versions->old = $this->callOldStore('read', $id, fn () => $this->old->read($id)) ?? '';
+        $versions->served = $this->selectPrimary($versions->old, $versions->coatcheck);
+        $isMissingFromOne = $versions->differ() && ($versions->old === '' || $versions->coatcheck === '');
+        if ($isMissingFromOne && $versions->served !== '') {
+            $this->guard->logMissingSession($id);
+        }
+        return $versions;
+    }
+
+    /** Without the lock, the stores also differ while another request writes them. A copy would undo that write. */
+    private function isOutdated(StoredVersions $versions): bool
+    {
+        $isUnlocked = $this->coatcheck->findSession($versions->id)?->lockState() === SessionLockState::NotNeeded;
+        return $isUnlocked && $this->selectPrimary($this->old, $this->coatcheck)->read($versions->id) !== $versions->served;
+    }
+
+    /** @param \Closure(\SessionHandlerInterface, ?string): mixed $save takes a store and its version, if that was read */
+    private function saveToBoth(#[\SensitiveParameter] string $id, \Closure $save): bool
+    {
+        $versions = $this->takeVersions($id);
+        $inOldStore = $versions?->old;
+        $inCoatcheck = $versions?->coatcheck;
+        $oldResult = match (true) {
+            $this->hasTemporaryCopy($id) => true,
+            $inOldStore === false => false,
+            default => $this->callOldStore('write', $id, fn () => $save($this->old, $inOldStore)),
+        };
+        $hasPrimaryFailed = $this->stage === Stage::Shadow && $oldResult === false;
+        $coatcheckResult = $hasPrimaryFailed || $inCoatcheck === false
+            ? false
+            : $this->callCoatcheck('write', $id, fn () => $save($this->coatcheck, $inCoatcheck));
+        return $this->selectPrimary($oldResult, $coatcheckResult) !== false;
+    }
+
+    private static function touch(\SessionHandlerInterface $store, #[\SensitiveParameter] string $id, #[\SensitiveParameter] string $data): mixed
+    {
+        if (method_exists($store, 'updateTimestamp')) {
+            return $store->updateTimestamp($id, $data);
+        }
+        if (!self::isBuiltIn($store)) {
+            return $store->write($id, $data); // as PHP does
+        }
+        // PHP's SessionHandler hides the touch of the handler behind it. A write must not undo the
+        // changes of a host that does not take coatcheck's lock yet.
+        return match ($store->read($id)) {
+            false => false,
+            $data => $store->write($id, $data),
+            default => true,
+        };
+    }
+
+    private function destroyInOldStore(#[\SensitiveParameter] string $id): bool
+    {
+        if ($this->old->destroy($id) !== false) {
+            return true;
+        }
+        // Laravel's cache drivers also return false for a missing session, which is not worth logging.
+        return $this->stage === Stage::Live && $this->old->read($id) === '';
+    }
+
+    /** Returns what the request has read under an ID that it is about to change. */
+    private function takeVersions(#[\SensitiveParameter] string $id): ?StoredVersions
+    {
+        $versions = $this->current;
+        if ($versions?->id !== $id) {
+            return null;
+        }
+        $this->current = null;
+        return $versions;
+    }
+
+    private function hasTemporaryCopy(#[\SensitiveParameter] string $id): bool
+    {
+        return ($this->coatcheck->findSession($id)?->opened()?->copy ?? 0) !== 0;
+    }
+
+    private static function isBuiltIn(\SessionHandlerInterface $store): bool
+    {
+        return $store::class === \SessionHandler::class;
+    }
+
+    /**
+     * @template T
+     * @param T $ofOldStore
+     * @param T $ofCoatcheck
+     * @return T
+     */
+    private function selectPrimary(mixed $ofOldStore, mixed $ofCoatcheck): mixed
+    {
+        return $this->stage === Stage::Shadow ? $ofOldStore : $ofCoatcheck;
+    }
+
+    private function callOldStore(string $action, #[\SensitiveParameter] string $id, \Closure $operation): mixed
+    {
+        if ($this->hasOldStoreFailedToOpen) {
+            return false;
+        }
+        return $this->stage === Stage::Shadow ? $operation() : $this->guard->run($action, $id, $operation);
+    }
+
+    private function callCoatcheck(string $action, #[\SensitiveParameter] string $id, \Closure $operation): mixed
+    {
+        return $this->stage === Stage::Live ? $operation() : $this->guard->run($action, $id, $operation);
+    }
+}

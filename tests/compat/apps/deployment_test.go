@@ -54,6 +54,8 @@ type deploymentConfig struct {
 	server  *server
 	// unlocked leaves Laravel's package in its default mode. The other handlers lock by default.
 	unlocked bool
+	// writesOldStore is set during a migration, in which either store can serve a request.
+	writesOldStore bool
 }
 
 func (c deploymentConfig) String() string {

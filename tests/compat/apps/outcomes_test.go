@@ -245,7 +245,8 @@ func runScenario(t *testing.T, site *deployment, s scenario) {
 		}
 		t.Run(name, func(t *testing.T) {
 			got := s.script(newVisitor(t, site, "alice"), o)
-			if want := s.expectedOutcome(site.deploymentConfig); got != want {
+			isOutcomeOfOldDriver := site.writesOldStore && site.app == laravel && got == s.laravelDrivers
+			if want := s.expectedOutcome(site.deploymentConfig); got != want && !isOutcomeOfOldDriver {
 				t.Errorf("outcome %q, want %q", got, want)
 			}
 		})

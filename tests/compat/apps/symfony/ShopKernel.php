@@ -177,6 +177,10 @@ final class ShopKernel extends Kernel
         ]);
         $container->services()->set('app.pdo_sessions', PdoSessionHandler::class)->args([getenv('DATABASE_DSN')]);
         $container->services()->alias('app.sessions', SessionRegistry::class)->public();
+        if (is_file(__DIR__ . '/coatcheck.yaml')) {
+            require_once 'Symfony/Component/Yaml/autoload.php';
+            $container->import(__DIR__ . '/coatcheck.yaml');
+        }
     }
 
     private function configureRoutes(RoutingConfigurator $routes): void

@@ -6,5 +6,5 @@ declare(strict_types=1);
 return [
     'defaults' => ['guard' => 'web'],
     'guards' => ['web' => ['driver' => 'session', 'provider' => 'users']],
-    'providers' => ['users' => ['driver' => 'eloquent', 'model' => Illuminate\Auth\GenericUser::class]],
+    'providers' => ['users' => ['driver' => 'database', 'table' => 'users']],
 ];

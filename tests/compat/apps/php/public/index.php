@@ -7,7 +7,9 @@ use Outcomes\PlainAccount;
 require_once dirname(__DIR__, 3) . '/apps/shared/Account.php';
 require_once dirname(__DIR__) . '/PlainAccount.php';
 
-session_save_path(dirname(__DIR__) . '/var/sessions');
+if (getenv('SHOP_SESSIONS') !== 'ini') {
+    session_save_path(dirname(__DIR__) . '/var/sessions');
+}
 if (getenv('SHOP_SESSIONS') === 'composer') {
     require_once dirname(__DIR__, 3) . '/packages/bootstrap.php';
     Coatcheck\Session\register(['socket' => getenv('COATCHECK_SOCKET')]);

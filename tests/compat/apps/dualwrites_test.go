@@ -1,0 +1,362 @@
+package apps
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"slices"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/coatcheck/coatcheck/tests/internal/harness"
+	"github.com/coatcheck/coatcheck/tools/dev/check"
+)
+
+var (
+	unlockedPhpredis = sessionSource{app: plainPHP, store: "redis"}
+	laravelOnRedis   = sessionSource{app: laravel, store: "redis"}
+	symfonyOnRedis   = sessionSource{app: symfony, store: "redis"}
+
+	sessionSources = []sessionSource{
+		unlockedPhpredis,
+		{app: strictPHP, store: "redis", locks: true},
+		{app: strictPHP, store: "memcached", locks: true},
+		{app: strictPHP, store: "files", locks: true},
+		laravelOnRedis,
+		{app: laravel, store: "psql"},
+		symfonyOnRedis,
+		{app: symfony, store: "psql", locks: true},
+	}
+)
+
+// forEachSource runs a test on two hosts of a cluster, or on one host for files.
+func forEachSource(t *testing.T, test func(*testing.T, *migratingSite)) {
+	check.Slow(t)
+	harness.SkipAgentRun(t, harness.OwnCluster)
+	t.Parallel()
+	cluster := harness.StartCluster(t, "")
+	for _, source := range sessionSources {
+		t.Run(source.String(), func(t *testing.T) {
+			if source.store == "files" {
+				test(t, startMigratingSite(t, source, harness.StartDaemon(t, harness.SocketGroupSetting())))
+			} else {
+				test(t, startMigratingSite(t, source, startTwoAgents(cluster)...))
+			}
+		})
+	}
+}
+
+func startTwoAgents(cluster *harness.Cluster) []*harness.Daemon {
+	return []*harness.Daemon{cluster.StartAgent(harness.SocketGroupSetting()), cluster.StartAgent(harness.SocketGroupSetting())}
+}
+
+// startTwoPools starts a site whose hosts share a daemon.
+func startTwoPools(t *testing.T, source sessionSource) *migratingSite {
+	d := harness.StartDaemon(t, harness.SocketGroupSetting())
+	return startMigratingSite(t, source, d, d)
+}
+
+func (m *migratingSite) logIn() *visitor {
+	v := newVisitor(m.t, m.deployment, "alice")
+	v.visit("prepare", "login")
+	return v
+}
+
+// logOut returns a browser that has kept the cookie of the ended session.
+func logOut(v *visitor) *visitor {
+	thief := v.copyCookies()
+	v.visit("logout-invalidate")
+	return thief
+}
+
+// startWriters keeps visitors writing to each host in turn, and fails the test if one loses a write.
+func (m *migratingSite) startWriters(count int) (stop func()) {
+	ctx, cancel := context.WithCancel(m.t.Context())
+	var writers sync.WaitGroup
+	for range count {
+		v := m.logIn()
+		writers.Go(func() {
+			pace := time.Tick(50 * time.Millisecond)
+			for items := 2; ctx.Err() == nil; items++ {
+				h, request := v.newRequest("add pen", "")
+				r, err := h.send(request)
+				if err != nil || r.User != v.name || len(r.Cart) != items {
+					m.t.Errorf("a writer was served as %q with %d items, want %d: %v", r.User, len(r.Cart), items, err)
+					return
+				}
+				v.jar.SetCookies(cookieScope, r.cookies)
+				<-pace
+			}
+		})
+	}
+	return func() {
+		cancel()
+		writers.Wait()
+	}
+}
+
+// checkOverlap sends a request beside a slow one, and requires what the old store alone guarantees.
+func (m *migratingSite) checkOverlap(firstHost int) {
+	slowAction, fastAction, want := "poll", "add ink", "alice [book ink]"
+	hasCommonLock := m.source.locks || m.app != laravel && !m.hasHostIn(stageBefore)
+	switch {
+	case hasCommonLock:
+		slowAction, want = "add pen", "alice [book pen ink]"
+	case m.app == laravel: // its drivers store the session of the request that ends last
+		slowAction, fastAction = fastAction, slowAction
+	}
+	v := m.logIn()
+	v.sent = firstHost
+	slow := v.begin(slowAction)
+	h, request := v.newRequest(fastAction, "")
+	var fast sync.WaitGroup
+	fast.Go(func() {
+		if _, err := h.send(request); err != nil {
+			m.t.Error(err)
+		}
+	})
+	if !hasCommonLock {
+		fast.Wait()
+	}
+	slow.finish()
+	fast.Wait()
+	m.expectEverywhere(want, v)
+}
+
+func (m *migratingSite) expectEverywhere(want string, visitors ...*visitor) {
+	m.t.Helper()
+	for _, v := range visitors {
+		for i := range m.hosts {
+			browser := v.copyCookies()
+			browser.sent = i
+			browser.expect("poll", want)
+		}
+	}
+}
+
+// goThereAndBack deploys every stage host by host. Requests by all users who are still logged in
+// stand in for the passing of a lifetime.
+func goThereAndBack(t *testing.T, m *migratingSite) {
+	defer m.startWriters(2)()
+	readers := []*visitor{m.logIn()}
+	rollOut := func(s stage) {
+		for i, h := range m.rolling {
+			t.Logf("deploying %s on host %d", s, i)
+			thief := logOut(m.logIn())
+			user := m.logIn()
+			user.sent = i
+			inFlight := user.begin("add pen")
+			m.deploy(h, s)
+			inFlight.finish()
+
+			m.expectEverywhere("alice [book pen]", user)
+			m.expectEverywhere(noSession, thief)
+			readers = append(readers, m.logIn())
+			m.expectEverywhere(loggedIn, readers...)
+			for firstHost := range m.hosts {
+				m.checkOverlap(firstHost)
+			}
+		}
+	}
+
+	rollOut(stageShadow)
+	if len(m.findMessages("was missing from coatcheck")) == 0 {
+		t.Error("the sessions that predate the migration were not logged")
+	}
+	// A request would repair the secondary store, so these visitors return only when it has taken over.
+	idle, thief := m.logIn(), logOut(m.logIn())
+	rollOut(stageLive)
+	leaver := m.logIn()
+	rollOut(stageAfter)
+	m.expectEverywhere(loggedIn, idle)
+	m.expectEverywhere(noSession, thief)
+	thiefOfLastStage := logOut(leaver)
+
+	m.deleteOldSessions()
+	rollOut(stageLive)
+	idle, thief = m.logIn(), logOut(m.logIn())
+	rollOut(stageShadow)
+	rollOut(stageBefore)
+	m.expectEverywhere(loggedIn, idle)
+	m.expectEverywhere(noSession, thief, thiefOfLastStage)
+	if failures := m.findMessages("failed to"); len(failures) > 0 {
+		t.Errorf("healthy stores were reported as failing: %q", failures)
+	}
+}
+
+func TestDualWrites_TwoPoolsGoThereAndBack(t *testing.T) {
+	t.Parallel()
+	goThereAndBack(t, startTwoPools(t, unlockedPhpredis))
+}
+
+func TestDualWrites_EveryStoreGoesThereAndBack(t *testing.T) { forEachSource(t, goThereAndBack) }
+
+// Overlapping requests must end as on one of the two stores alone, whichever stage serves each.
+func TestDualWrites_OutcomesMatchControls(t *testing.T) {
+	forEachSource(t, func(t *testing.T, m *migratingSite) {
+		for _, stages := range [][]stage{{stageShadow, stageLive}, {stageLive, stageShadow}} {
+			for i, h := range m.rolling {
+				m.deploy(h, stages[i])
+			}
+			for _, s := range scenarios {
+				// With or without coatcheck, these locks outlive a killed worker by 30 s.
+				leaksLock := s.killsProcess && m.source.locks && slices.Contains([]string{"redis", "memcached"}, m.source.store)
+				if leaksLock || s.plainPHPOnly && !m.app.isPlainPHP() {
+					continue
+				}
+				runScenario(t, m.deployment, s)
+			}
+		}
+	})
+}
+
+func TestDualWrites_SkippedStepsLoseData(t *testing.T) {
+	check.Slow(t)
+	t.Parallel()
+	for _, source := range []sessionSource{unlockedPhpredis, laravelOnRedis, symfonyOnRedis} {
+		t.Run(source.String(), func(t *testing.T) {
+			m := startTwoPools(t, source)
+			t.Log("skipping shadow logs users out")
+			user := m.logIn()
+			m.deployEverywhere(stageLive)
+			m.expectEverywhere(noSession, user)
+
+			t.Log("skipping live loses writes")
+			user, leaver := m.logIn(), m.logIn()
+			m.deploy(m.rolling[0], stageAfter)
+			m.deploy(m.rolling[1], stageShadow)
+			user.expect("add pen", "alice [book pen]")
+			user.expect("poll", loggedIn)
+
+			t.Log("skipping the deletion undoes logouts")
+			m.deployEverywhere(stageAfter)
+			thief := logOut(leaver)
+			m.deployEverywhere(stageLive)
+			m.deployEverywhere(stageShadow)
+			m.expectEverywhere(loggedIn, thief)
+		})
+	}
+}
+
+func TestDualWrites_SurviveFaults(t *testing.T) {
+	check.Slow(t)
+	harness.SkipAgentRun(t, harness.OwnCluster)
+	t.Parallel()
+	for _, source := range []sessionSource{unlockedPhpredis, laravelOnRedis, symfonyOnRedis} {
+		t.Run(source.String(), func(t *testing.T) {
+			cluster := harness.StartCluster(t, "")
+			agents := startTwoAgents(cluster)
+			m := startMigratingSite(t, source, agents...)
+			m.shadowTimeoutMillis = "250"
+			for _, s := range []stage{stageLive, stageShadow} {
+				m.deployEverywhere(s)
+				m.failOverUnderTraffic(cluster)
+			}
+
+			for _, agent := range agents {
+				agent.Pause(t)
+			}
+			m.requirePromptPages("a hung agent")
+			if len(m.findMessages("no response within 250 ms")) == 0 {
+				t.Error("the extension did not use the handler's timeout")
+			}
+			for _, agent := range agents {
+				agent.Resume()
+			}
+			cluster.BreakQuorum(agents[0])
+			m.requirePromptPages("no quorum")
+			for _, agent := range agents {
+				agent.Stop()
+				agent.Launch()
+				agent.AwaitSocket(t, agent.Socket())
+			}
+			m.requirePromptPages("an agent that has started without a quorum")
+			if len(m.findMessages("failed to read session")) == 0 {
+				t.Error("the outages were not logged")
+			}
+		})
+	}
+}
+
+func (m *migratingSite) failOverUnderTraffic(cluster *harness.Cluster) {
+	cluster.AwaitBalance()
+	defer m.startWriters(8)()
+	cluster.Servers[0].Kill()
+	cluster.AwaitFailover()
+	cluster.Servers[0].Start()
+}
+
+// requirePromptPages checks that each host serves pages well within the default timeout of 5 s.
+func (m *migratingSite) requirePromptPages(fault string) {
+	v := m.logIn()
+	for i := range m.hosts {
+		harness.RequireFasterThan(m.t, fmt.Sprintf("a page of host %d with %s", i, fault), 2*time.Second, func() {
+			v.sent = i
+			v.expect("poll", loggedIn)
+		})
+	}
+	m.expectEverywhere(noSession, logOut(v))
+}
+
+func TestDualWrites_RejectHandlerThatPHPIgnores(t *testing.T) {
+	check.Slow(t)
+	t.Parallel()
+	for _, source := range []sessionSource{unlockedPhpredis, symfonyOnRedis} {
+		m := startMigratingSite(t, source, harness.StartDaemon(t, harness.SocketGroupSetting()))
+		m.conf = []string{"php_admin_value[session.save_handler] = redis"}
+		m.deployEverywhere(stageShadow)
+		h, request := newVisitor(t, m.deployment, "alice").newRequest("poll", "")
+		if _, err := h.send(request); err == nil {
+			t.Fatalf("%s served a page without dual writes", source)
+		}
+		m.rolling[0].releases[stageShadow].pool.AwaitOutput(t, "with php_value, not php_admin_value")
+	}
+}
+
+func TestDualWrites_WorkersMatchControls(t *testing.T) {
+	check.Slow(t)
+	t.Parallel()
+	for _, source := range []sessionSource{{app: laravel, store: "psql"}, symfonyOnRedis} {
+		t.Run(source.String(), func(t *testing.T) {
+			m := startMigratingSite(t, source, harness.StartDaemon(t, harness.SocketGroupSetting()))
+			for _, s := range []stage{stageShadow, stageLive} {
+				m.hosts[0] = startWorkerHost(m.startRelease(m.rolling[0], s))
+				for _, scenario := range scenarios {
+					if !scenario.plainPHPOnly {
+						runScenario(t, m.deployment, scenario)
+					}
+				}
+			}
+		})
+	}
+}
+
+// TestDualWrites_ShadowCost is a benchmark, which runs if BENCH_SHADOW is set. It alternates between
+// the old store alone and shadow, with a page that changes its session.
+func TestDualWrites_ShadowCost(t *testing.T) {
+	if os.Getenv("BENCH_SHADOW") == "" {
+		t.Skip("set BENCH_SHADOW=1 to run the benchmark")
+	}
+	const pages = 300
+	for _, source := range []sessionSource{unlockedPhpredis, laravelOnRedis, symfonyOnRedis} {
+		m := startTwoPools(t, source)
+		for i, h := range m.rolling {
+			latencies := map[stage][]time.Duration{}
+			visitors := map[stage]*visitor{stageBefore: m.logIn(), stageShadow: m.logIn()}
+			for range pages {
+				for s, v := range visitors {
+					m.deploy(h, s)
+					v.sent = i
+					start := time.Now()
+					v.fetch("add pen")
+					latencies[s] = append(latencies[s], time.Since(start))
+				}
+			}
+			median := func(s stage) time.Duration { return slices.Sorted(slices.Values(latencies[s]))[pages/2] }
+			before, shadow := median(stageBefore), median(stageShadow)
+			t.Logf("%s, extension %t: %v before, %v in shadow, ratio %.2f",
+				source, h.releases[stageShadow].config.extension, before, shadow, shadow.Seconds()/before.Seconds())
+		}
+	}
+}

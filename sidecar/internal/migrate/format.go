@@ -107,7 +107,24 @@ func (p PHP) classifyOtherKey(key string, head []byte) Outcome {
 	case p.Format != Laravel && (strings.HasSuffix(key, "_LOCK") || strings.HasPrefix(key, "lock.")):
 		return NotSession // a lock of phpredis or php-memcached
 	}
-	return InvalidID
+	return p.classifyInvalidID(key)
+}
+
+var (
+	// customID matches an ID that an application may have chosen.
+	customID = regexp.MustCompile(`^[\w,.:-]{1,256}$`)
+	// prefixedID matches the rest of a longer key prefix, followed by an ID that PHP may have generated.
+	prefixedID = regexp.MustCompile(`[^A-Za-z0-9,-][A-Za-z0-9,-]{22,256}$`)
+)
+
+// classifyInvalidID accounts for a session whose ID coatcheck rejects. Without strict mode, handlers
+// store a session for any cookie. Laravel validates its cookies.
+func (p PHP) classifyInvalidID(id string) Outcome {
+	mayBelongToUser := p.Format == Laravel || customID.MatchString(id) || prefixedID.MatchString(id)
+	if mayBelongToUser {
+		return InvalidID
+	}
+	return MalformedID
 }
 
 // decodeItem returns the session in a Redis or memcached item, or nil after counting the item in

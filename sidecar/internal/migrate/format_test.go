@@ -61,6 +61,8 @@ func TestRedis_ReportsEveryPossibleLoss(t *testing.T) {
 		{"zstd", Native, "id", binary("28b52ffd20063100006e7c693a313b"), Undecodable},
 		{"lock", Native, "id_LOCK", "host|1", NotSession},
 		{"custom ID", Native, "api_1", "n|i:1;", InvalidID},
+		{"longer prefix", Native, "{shop}/" + validID, "n|i:1;", InvalidID},
+		{"scanner", Symfony, "' OR 1=1--", "n|i:1;", MalformedID},
 
 		{"session", Laravel, validID, cached(laravelSession), Copied},
 		{"rate limiter", Laravel, validID, "3", NotSession},
@@ -77,7 +79,7 @@ func TestRedis_ReportsEveryPossibleLoss(t *testing.T) {
 		check.Must(t, client.FlushDB(t.Context()).Err())
 		check.Must(t, client.Set(t.Context(), tc.key, tc.value, time.Hour).Err())
 		got := tallyStore(t, &redisStore{client: client, php: PHP{Format: tc.format}})
-		isLoss := tc.want != Copied && tc.want != NotSession
+		isLoss := tc.want != Copied && tc.want != NotSession && tc.want != MalformedID
 		if want := (Tally{tc.want: 1}); !maps.Equal(got, want) || (got.Lost() == 1) != isLoss {
 			t.Errorf("%s, %s: %d lost, got\n%swant\n%s", tc.format, tc.name, got.Lost(), got, want)
 		}
@@ -92,7 +94,7 @@ func TestMemcached_ReportsEveryPossibleLoss(t *testing.T) {
 	defer conn.Close()
 	go func() { _, _ = io.Copy(io.Discard, server) }() // ends when conn closes
 	s := &memcachedStore{php: PHP{Format: Native}, conn: conn, r: bufio.NewReader(strings.NewReader(responses))}
-	if got, want := tallyStore(t, s), (Tally{Copied: 1, NotSession: 2, InvalidID: 2, Undecodable: 1}); !maps.Equal(got, want) {
+	if got, want := tallyStore(t, s), (Tally{Copied: 1, NotSession: 2, InvalidID: 1, MalformedID: 1, Undecodable: 1}); !maps.Equal(got, want) {
 		t.Errorf("got\n%swant\n%s", got, want)
 	}
 }

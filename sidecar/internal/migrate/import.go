@@ -57,6 +57,9 @@ func (i *Import) RunPass(ctx context.Context) (Stats, error) {
 func (i *Import) RunFinalPass(ctx context.Context, switchedAt time.Time) (Stats, error) {
 	for {
 		stats, err := i.RunPass(ctx)
+		// The first pass has verified the key prefix, and a visitor can choose an ID of any shape.
+		stats.Outcomes[MalformedID] += stats.Outcomes[InvalidID]
+		delete(stats.Outcomes, InvalidID)
 		isComplete := err == nil || errors.Is(err, ErrNoSessions)
 		if isComplete || time.Since(switchedAt) > switchTimeout {
 			return stats, err

@@ -97,7 +97,7 @@ func (m *memcachedStore) listIDs(ctx context.Context, skipped Tally) (ids []stri
 			switch id, hasPrefix := strings.CutPrefix(key, m.prefix); {
 			case !hasPrefix:
 			case strings.ContainsFunc(id, func(r rune) bool { return r <= ' ' }): // cannot be sent in a command
-				skipped[InvalidID]++
+				skipped[m.php.classifyInvalidID(id)]++
 			default:
 				ids = append(ids, id)
 			}

@@ -19,6 +19,7 @@ const (
 	AlreadyExported
 	Expired
 	NotSession
+	MalformedID
 	NotRegular
 	Subdirectory
 	OtherOwner
@@ -44,6 +45,7 @@ var outcomeDescriptions = [...]string{
 	AlreadyExported: "skipped: exported by an earlier run",
 	Expired:         "skipped: expired or deleted",
 	NotSession:      "skipped: not a session in this --format",
+	MalformedID:     "skipped: malformed session ID, such as a scanner's cookie",
 	NotRegular:      "skipped: not a regular file",
 	Subdirectory:    "skipped: subdirectory or symlink; if it holds this site's sessions, pass 'DEPTH;DIRECTORY'",
 	OtherOwner:      "skipped: not owned by --user",

@@ -27,10 +27,13 @@ func startCluster(t *testing.T) *harness.Cluster {
 }
 
 func startWebHost(t *testing.T, cluster *harness.Cluster, source ...string) *webHost {
-	h := &webHost{Daemon: cluster.StartAgent(harness.SocketGroupSetting())}
-	h.pool = harness.StartPool(t, h.Dir, harness.PoolConfig{Ini: h.SessionIni(), Workers: 1})
-	h.importer = startImport(t, h.Daemon, source...)
-	return h
+	return newWebHost(t, cluster.StartAgent(harness.SocketGroupSetting()), source...)
+}
+
+// newWebHost starts a pool and an import beside a daemon.
+func newWebHost(t *testing.T, d *harness.Daemon, source ...string) *webHost {
+	pool := harness.StartPool(t, d.Dir, harness.PoolConfig{Ini: d.SessionIni(), Workers: 1})
+	return &webHost{Daemon: d, pool: pool, importer: startImport(t, d, source...)}
 }
 
 // startImport runs an import until it waits for the switch.

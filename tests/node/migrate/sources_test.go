@@ -226,3 +226,26 @@ func TestImportExport_RedisCluster(t *testing.T) {
 	nodes[0].Do("CLUSTER", "SETSLOT", "0", "MIGRATING", nodes[1].Do("CLUSTER", "MYID").Text)
 	requireFailure(t, startCLI(t, d, "import", "--once", address), "resharding")
 }
+
+// Without strict mode, phpredis stores a session under whatever the cookie contains.
+func TestImport_SkipsMalformedCookiesButRejectsWrongPrefix(t *testing.T) {
+	t.Parallel()
+	source, address := startRedis(t)
+	storeKeys := func(keys ...string) {
+		for _, key := range keys {
+			harness.Must(t, source.Set(t.Context(), key, "n|i:1;", time.Hour).Err())
+		}
+	}
+	storeKeys("SHOP:"+sessionID(1), "SHOP:../../etc/passwd", "SHOP:${jndi:ldap://x}", "SHOP:"+strings.Repeat("A", 300))
+	d := harness.StartDaemon(t, harness.SocketGroupSetting())
+	shortPrefix := strings.TrimSuffix(address, ":")
+	requireFailure(t, startCLI(t, d, "import", "--dry-run", shortPrefix), "check the prefix")
+	storeKeys("SHOPPERS", "SHOPS") // valid IDs after the short prefix
+	requireFailure(t, startCLI(t, d, "import", "--dry-run", shortPrefix), "check the prefix")
+	requireSuccess(t, startCLI(t, d, "import", "--dry-run", address), "3 skipped: malformed")
+
+	host := newWebHost(t, d, address)
+	storeKeys("SHOP:like_a_prefix:" + sessionID(2))
+	host.sendFirstRequest(t, 1)(2)
+	requireSuccess(t, host.importer, "4 skipped: malformed")
+}

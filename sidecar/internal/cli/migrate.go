@@ -345,16 +345,20 @@ func (i *importer) runPass(ctx context.Context, out io.Writer, job *migrate.Impo
 	return err
 }
 
-// newProgressPrinter returns a rate-limited progress callback, or nil if w is not a terminal.
+// newProgressPrinter returns a rate-limited progress callback. Each pass counts from 1.
 func newProgressPrinter(w io.Writer) func(n int) {
-	if !isTerminal(w) {
-		return nil
+	format, interval := "%d sessions so far\n", 5*time.Second
+	if isTerminal(w) {
+		format, interval = "\r%d sessions\x1b[K\r", 100*time.Millisecond
 	}
 	var lastUpdate time.Time
 	return func(n int) {
-		if time.Since(lastUpdate) > 100*time.Millisecond {
+		if n == 1 {
 			lastUpdate = time.Now()
-			fmt.Fprintf(w, "\r%d sessions\x1b[K\r", n)
+		}
+		if time.Since(lastUpdate) >= interval {
+			lastUpdate = time.Now()
+			fmt.Fprintf(w, format, n)
 		}
 	}
 }
@@ -442,9 +446,7 @@ func (e *exporter) copySessions(cmd *cobra.Command, job *migrate.Export, scope e
 		if found != scope {
 			return nil
 		}
-		if printProgress != nil {
-			printProgress(counts[scope])
-		}
+		printProgress(counts[scope])
 		return job.Apply(cmd.Context(), s)
 	})
 	if err != nil || counts[scope] > 0 {

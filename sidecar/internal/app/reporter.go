@@ -67,6 +67,9 @@ func (r *reporter) report(ctx context.Context, q status.Query) status.Report {
 	if q.Contention {
 		report.Contention = r.fetchContention(ctx, q)
 	}
+	if q.Capacity {
+		report.Capacity = r.fetchCapacity(ctx, q.Tenant)
+	}
 	if q.Details {
 		r.addDetails(ctx, &report)
 	}
@@ -191,6 +194,37 @@ func (r *reporter) fetchStats(ctx context.Context, tenant string) (command.Stats
 	}
 	stats.Limit = clusterCapacity(stats.Limit, view.Status)
 	return stats, nil
+}
+
+// fetchCapacity queries the leaders even on a server, because only they count their evictions.
+func (r *reporter) fetchCapacity(ctx context.Context, tenant string) *status.Capacity {
+	cmd := &command.GetStats{Header: command.Header{Keyspace: command.Keyspace{Tenant: tenant}}}
+	if _, err := r.backend.executor.Do(ctx, cmd); err != nil {
+		return &status.Capacity{Error: err.Error()}
+	}
+	stats := cmd.Response
+	capacity := &status.Capacity{
+		Setting:          "memory.limit",
+		SettingBytes:     stats.Limit,
+		LimitBytes:       stats.Limit,
+		ProtectedBytes:   stats.ProtectedBytes,
+		LabeledBytes:     stats.LabeledBytes,
+		ValueBytes:       stats.ValueBytes,
+		UnevictableBytes: stats.UnevictableBytes,
+		NearCacheBytes:   stats.NearCacheBytes,
+		EvictedProtected: stats.EvictedProtected,
+	}
+	if stats.PerTenant {
+		capacity.Setting = "tenants." + tenant + ".memory_limit"
+	}
+	if node := r.backend.node; node != nil {
+		view, err := node.Status(ctx)
+		if err != nil {
+			return &status.Capacity{Error: err.Error()}
+		}
+		capacity.LimitBytes = clusterCapacity(stats.Limit, view.Status)
+	}
+	return capacity
 }
 
 // clusterCapacity returns how many bytes fit in a cluster whose servers each have the given limit,

@@ -129,7 +129,9 @@ coatcheck, and keeps copying. Once you apply them, requests block until a final
 pass completes, usually in under a second. With several web hosts, run the
 command on each: the final passes wait up to 20 s for the last host to switch.
 
-The command fails if a source has no sessions or if a session cannot be copied.
+The command fails if a source has no sessions, if a session cannot be copied, if
+the sessions do not fit in the store, or if copies may have been evicted. If they
+exceed their guaranteed share of memory, it warns and names the limit they need.
 It is safe to rerun: it never overwrites a session that PHP has used in
 coatcheck, and never revives one that was logged out, unless the daemon has had
 to evict sessions since.
@@ -159,7 +161,7 @@ or |. --timeout limits the wait for each line.
 }
 
 func (i *importer) run(ctx context.Context, cmd *cobra.Command, args []string) error {
-	job := migrate.Import{DryRun: i.dryRun, AllowEmpty: i.force, Progress: newProgressPrinter(cmd.ErrOrStderr())}
+	job := migrate.Import{Owner: i.resolveUserName(), AllowEmpty: i.force, Progress: newProgressPrinter(cmd.ErrOrStderr())}
 	addresses := args
 	switch dash := cmd.ArgsLenAtDash(); {
 	case dash > 0:
@@ -196,14 +198,84 @@ func (i *importer) run(ctx context.Context, cmd *cobra.Command, args []string) e
 
 func (i *importer) runPasses(ctx context.Context, out io.Writer, job *migrate.Import) error {
 	fmt.Fprintf(out, "Namespace: user %s, prefix %q\n", i.user, job.Prefix)
-	if !i.once && !i.dryRun {
-		return i.runUntilCutover(ctx, out, job)
+	switch {
+	case i.dryRun:
+		return i.runPreview(ctx, out, job)
+	case i.once:
+		return i.runOnce(ctx, out, job)
 	}
-	if err := i.runPass(ctx, out, job, job.RunPass); err != nil {
+	return i.runUntilCutover(ctx, out, job)
+}
+
+// importPlan is what a scan of the sources predicts.
+type importPlan struct {
+	memory migrate.Memory
+}
+
+// planImport returns an error if the import of the scanned sessions cannot succeed.
+func (i *importer) planImport(ctx context.Context, job *migrate.Import, scan migrate.Stats) (importPlan, error) {
+	memory, err := job.PredictMemory(ctx, scan)
+	if err != nil {
+		return importPlan{}, err
+	}
+	return importPlan{memory: memory}, memory.CheckFit()
+}
+
+func (i *importer) runPreview(ctx context.Context, out io.Writer, job *migrate.Import) error {
+	scan, err := i.runPass(ctx, out, job, job.Scan)
+	if err != nil {
+		return err
+	}
+	plan, err := i.planImport(ctx, job, scan)
+	if err != nil {
+		return err
+	}
+	printWarning(out, plan.memory.CheckShare())
+	i.printSettings(out, job.Prefix)
+	return nil
+}
+
+func (i *importer) runOnce(ctx context.Context, out io.Writer, job *migrate.Import) error {
+	plan, err := i.runFirstPass(ctx, out, job)
+	if err != nil {
+		return err
+	}
+	if err := job.CheckEvictions(ctx, plan.memory); err != nil {
 		return err
 	}
 	i.printSettings(out, job.Prefix)
 	return nil
+}
+
+// runFirstPass scans the sources before it copies them. An import that failed halfway would leave the
+// store full, at the expense of other sites.
+func (i *importer) runFirstPass(ctx context.Context, out io.Writer, job *migrate.Import) (importPlan, error) {
+	fmt.Fprintln(out, "Counting the sessions...")
+	scan, err := job.Scan(ctx)
+	if err != nil && !errors.Is(err, migrate.ErrNoSessions) { // the pass explains an empty source
+		return importPlan{}, err
+	}
+	plan, err := i.planImport(ctx, job, scan)
+	if err != nil {
+		return importPlan{}, err
+	}
+	fmt.Fprintf(out, "Copying %d sessions...\n", scan.Scanned)
+	if _, err := i.runPass(ctx, out, job, job.RunPass); err != nil {
+		return importPlan{}, err
+	}
+	memory, err := job.FetchMemory(ctx)
+	if err != nil {
+		return importPlan{}, err
+	}
+	printWarning(out, memory.CheckShare())
+	return plan, nil
+}
+
+// printWarning prints err unless it is nil.
+func printWarning(out io.Writer, err error) {
+	if err != nil {
+		fmt.Fprintf(out, "Warning: %v\n", err)
+	}
 }
 
 // runUntilCutover copies sessions until PHP has switched to coatcheck on every host.
@@ -215,13 +287,16 @@ func (i *importer) runUntilCutover(ctx context.Context, out io.Writer, job *migr
 	if err := cutover.Join(ctx); err != nil {
 		return err
 	}
-	if err := i.runPass(ctx, out, job, job.RunPass); err != nil {
+	plan, err := i.runFirstPass(ctx, out, job)
+	if err != nil {
 		return err
 	}
+	if err := job.CheckEvictions(ctx, plan.memory); err != nil && !i.force {
+		return err
+	}
+	// Later errors do not stop the import: the operator may be switching, and needs the final pass.
 	afterCatchUp := func(passErr error) {
-		if err := errors.Join(passErr, job.History.Save(), cutover.Renew(ctx)); err != nil {
-			fmt.Fprintf(out, "Warning: %v\n", err)
-		}
+		printWarning(out, errors.Join(passErr, job.History.Save(), cutover.Renew(ctx), job.CheckEvictions(ctx, plan.memory)))
 	}
 	// Much may have changed during the first pass, and requests must not wait for all of it.
 	_, err = job.RunPass(ctx)
@@ -246,10 +321,14 @@ func (i *importer) runUntilCutover(ctx context.Context, out io.Writer, job *migr
 	fmt.Fprintln(out, "PHP has switched to coatcheck. The final pass runs when all hosts have switched.")
 	finalPass := func(ctx context.Context) (migrate.Stats, error) { return job.RunFinalPass(ctx, switchedAt) }
 	var passErr error
-	cutoverErr := cutover.Complete(ctx, switchedAt, func() { passErr = i.runPass(ctx, out, job, finalPass) })
+	cutoverErr := cutover.Complete(ctx, switchedAt, func() { _, passErr = i.runPass(ctx, out, job, finalPass) })
+	evictionErr := job.CheckEvictions(ctx, plan.memory)
 	fmt.Fprintf(out, "Requests waited for up to %s.\n", time.Since(switchedAt).Round(time.Millisecond))
 	if err := errors.Join(cutoverErr, passErr); err != nil {
-		return fmt.Errorf("%w\n%s", err, incompleteCutoverAdvice)
+		return fmt.Errorf("%w\n%s", errors.Join(err, evictionErr), incompleteCutoverAdvice)
+	}
+	if evictionErr != nil {
+		return evictionErr
 	}
 	return job.History.Discard()
 }
@@ -328,7 +407,7 @@ own var/session as session.save_path, so import with that path as --save-path.`
 type importPass func(context.Context) (migrate.Stats, error)
 
 // runPass runs one import pass, records it, and prints a summary.
-func (i *importer) runPass(ctx context.Context, out io.Writer, job *migrate.Import, pass importPass) error {
+func (i *importer) runPass(ctx context.Context, out io.Writer, job *migrate.Import, pass importPass) (migrate.Stats, error) {
 	start := time.Now()
 	stats, err := pass(ctx)
 	if !i.dryRun {
@@ -337,12 +416,12 @@ func (i *importer) runPass(ctx context.Context, out io.Writer, job *migrate.Impo
 	elapsed := time.Since(start).Round(time.Millisecond)
 	fmt.Fprintf(out, "%d sessions, %s (%s)\n%s", stats.Scanned, formatMegabytes(stats.Bytes), elapsed, stats.Outcomes)
 	if errors.Is(err, migrate.ErrNoSessions) {
-		return fmt.Errorf("%w; check the source, --format, --user and --lifetime, or pass --force if it is really empty", err)
+		return stats, fmt.Errorf("%w; check the source, --format, --user and --lifetime, or pass --force if it is really empty", err)
 	}
 	if lost := stats.Outcomes.Lost(); err == nil && lost > 0 && !i.force {
-		return fmt.Errorf("%d sessions were not copied; fix the cause above and rerun, or pass --force to log their users out", lost)
+		return stats, fmt.Errorf("%d sessions were not copied; fix the cause above and rerun, or pass --force to log their users out", lost)
 	}
-	return err
+	return stats, err
 }
 
 // newProgressPrinter returns a rate-limited progress callback. Each pass counts from 1.

@@ -201,6 +201,9 @@ type Stats struct {
 	EvictedLabeled   int64 `cbor:"12,keyasint,omitzero"` // the labeled sessions among EvictedSessions
 
 	IsEvictingProtected bool `cbor:"13,keyasint,omitzero"` // a protected session was evicted within the last minute
+
+	ProtectedBytes   int64 `cbor:"14,keyasint,omitzero"` // the part of Bytes used by protected sessions
+	EvictedProtected int64 `cbor:"15,keyasint,omitzero"` // the protected sessions among EvictedSessions
 }
 
 // omitServerTotals clears the counters that cover the whole server rather than the selected shards.
@@ -208,6 +211,7 @@ func (c *GetStats) omitServerTotals() {
 	c.Response.Evicted = 0
 	c.Response.EvictedSessions = 0
 	c.Response.EvictedLabeled = 0
+	c.Response.EvictedProtected = 0
 }
 
 // merge reports the lowest limit. A sum would depend on how many servers lead a group.
@@ -223,6 +227,8 @@ func (c *GetStats) merge(parts []Command) {
 		sum.UnevictableBytes += part.UnevictableBytes
 		sum.LabeledBytes += part.LabeledBytes
 		sum.EvictedLabeled += part.EvictedLabeled
+		sum.ProtectedBytes += part.ProtectedBytes
+		sum.EvictedProtected += part.EvictedProtected
 		sum.IsEvictingProtected = sum.IsEvictingProtected || part.IsEvictingProtected
 		sum.EvictedSessions += part.EvictedSessions
 		sum.NearCacheBytes += part.NearCacheBytes

@@ -9,6 +9,7 @@ import (
 	"github.com/cespare/xxhash/v2"
 
 	"github.com/coatcheck/coatcheck/sidecar/client"
+	"github.com/coatcheck/coatcheck/sidecar/internal/store"
 	"github.com/coatcheck/coatcheck/sidecar/internal/wire"
 )
 
@@ -17,12 +18,13 @@ type Import struct {
 	Sources    []Source
 	To         *client.Client
 	Prefix     string         // see SessionPrefix
+	Owner      string         // the name of the sessions' user
 	History    *History       // the sessions imported so far
-	DryRun     bool           // count sessions without writing them
 	AllowEmpty bool           // accept sources without sessions
 	Progress   func(seen int) // optional; called for each session scanned
 
-	sent map[string]fingerprint // last version that this process sent, by session ID
+	isDryRun bool                   // see Scan
+	sent     map[string]fingerprint // last version that this process sent, by session ID
 }
 
 // fingerprint identifies a version of a session.
@@ -40,6 +42,8 @@ type Stats struct {
 	Scanned  int   // sessions found in the sources
 	Bytes    int64 // total size of the sessions found
 	Outcomes Tally
+
+	storedBytes int64 // the memory that the sessions take in the daemon
 }
 
 // ErrNoSessions is returned for a source without sessions. The address may be wrong, or the source
@@ -50,6 +54,13 @@ var ErrNoSessions = errors.New("no sessions found")
 // deletions. On error, the returned Stats cover the work done so far.
 func (i *Import) RunPass(ctx context.Context) (Stats, error) {
 	return i.runPass(ctx, func() error { return nil })
+}
+
+// Scan is like RunPass, but only counts the sessions. It needs no History.
+func (i *Import) Scan(ctx context.Context) (Stats, error) {
+	dryRun := *i
+	dryRun.isDryRun = true
+	return dryRun.RunPass(ctx)
 }
 
 // RunFinalPass is like RunPass, but repeats a failed pass for as long as a host may take to switch. Once
@@ -86,7 +97,9 @@ func (i *Import) runPass(ctx context.Context, checkpoint func() error) (Stats, e
 			if err := checkpoint(); err != nil {
 				return err
 			}
-			if _, isInSeveralSources := seen[s.ID]; isInSeveralSources && s.Precedence == ReplacesOwn {
+			if _, isInSeveralSources := seen[s.ID]; !isInSeveralSources {
+				stats.storedBytes += store.EstimateImportCost(s.ID, i.Owner, s.Data)
+			} else if s.Precedence == ReplacesOwn {
 				s.Precedence = ReplacesNone
 			}
 			seen[s.ID] = struct{}{}
@@ -104,7 +117,7 @@ func (i *Import) runPass(ctx context.Context, checkpoint func() error) (Stats, e
 			errEmpty = fmt.Errorf("%w in %s", ErrNoSessions, source)
 		}
 	}
-	if errEmpty != nil || i.DryRun {
+	if errEmpty != nil || i.isDryRun {
 		return stats, errEmpty
 	}
 	for id := range i.History.entries {
@@ -140,7 +153,7 @@ func (i *Import) copySession(ctx context.Context, s Session, outcomes Tally) err
 	case ttl < expiryTolerance: // the daemon may already have dropped its tombstone
 		outcomes[Expired]++
 		return nil
-	case i.DryRun:
+	case i.isDryRun:
 		outcomes[WouldCopy]++
 		return nil
 	}

@@ -18,6 +18,8 @@ type Query struct {
 	Details bool
 	// Contention adds Report.Contention. In a cluster, that takes requests to all nodes.
 	Contention bool
+	// Capacity adds Report.Capacity. In a cluster, that takes requests to all leaders.
+	Capacity bool
 	// SessionUser restricts the session locks in Report.Contention to one owner, unless it is empty.
 	SessionUser string
 }
@@ -46,6 +48,26 @@ type Report struct {
 	Details *Details `json:"details,omitempty"`
 
 	Contention *Contention `json:"contention,omitempty"`
+	Capacity   *Capacity   `json:"capacity,omitempty"`
+}
+
+// Capacity tells an import whether a tenant's sessions fit. It covers the whole cluster, even on a
+// server, and counts each key once.
+type Capacity struct {
+	Setting      string `json:"setting"`       // the name of the limit that applies
+	SettingBytes int64  `json:"setting_bytes"` // its value on one server; 0 if unlimited
+	LimitBytes   int64  `json:"limit_bytes"`   // what all servers can store with that value
+
+	ProtectedBytes   int64 `json:"protected_bytes"` // includes imported sessions
+	LabeledBytes     int64 `json:"labeled_bytes"`
+	ValueBytes       int64 `json:"value_bytes"`
+	UnevictableBytes int64 `json:"unevictable_bytes"`
+	NearCacheBytes   int64 `json:"near_cache_bytes"`
+
+	// EvictedProtected counts sessions. It decreases if a server restarts or stops leading.
+	EvictedProtected int64 `json:"evicted_protected_sessions"`
+
+	Error string `json:"error,omitempty"` // set if the other fields are unknown
 }
 
 // Tenant is the usage of one tenant.

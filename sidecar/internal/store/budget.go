@@ -78,6 +78,13 @@ func (b budget) sessionRoom() int64 {
 	return b.capacity - max(b.unevictable, min(b.values(), b.valueShare()))
 }
 
+// sessionShares returns the guaranteed shares while labeled sessions use labeledBytes.
+func (b budget) sessionShares(labeledBytes int64) (labeled, protected int64) {
+	room := b.sessionRoom()
+	labeled = room - room/4
+	return labeled, (room - min(labeledBytes, labeled)) / 2
+}
+
 func (b budget) values() int64 { return b.evictable + b.unevictable }
 
 // deficit is negative if there is free memory.
@@ -123,8 +130,7 @@ func (u *usage) surplus(b budget, d demand) (s surplus) {
 	wanted[d.class] += d.bytes
 
 	room := b.sessionRoom()
-	labeledShare := room - room/4
-	protectedShare := (room - min(wanted[command.LabeledSessions], labeledShare)) / 2
+	labeledShare, protectedShare := b.sessionShares(wanted[command.LabeledSessions])
 	beyondShare := func(class command.MemoryClass, share int64) int64 { return min(held[class], wanted[class]-share) }
 
 	s[command.Tombstones] = held[command.Tombstones]

@@ -77,3 +77,23 @@ func (sh *shard) removeImport(sess *session, c *command.SessionImport) command.R
 	c.Response.Outcome = command.ImportRemoved
 	return command.Result{Applied: true}
 }
+
+// EstimateImportCost returns the bytes that a store charges for an imported session.
+func EstimateImportCost(id, owner string, data []byte) int64 {
+	return sessionCost(len(id), len(data)) + ownerCost(owner)
+}
+
+// MeasureImportRoom returns up to how many bytes of protected sessions a store admits imports, and how
+// many of those it retains however much the cache grows. s.Limit must not be 0.
+func MeasureImportRoom(s command.Stats) (admitted, guaranteed int64) {
+	u := usage{limit: s.Limit}
+	u.reserved.Store(s.NearCacheBytes)
+	b := u.budget(demand{isImport: true})
+	b.unevictable = s.UnevictableBytes
+	b.evictable = max(0, s.ValueBytes-s.UnevictableBytes)
+	admitted = b.sessionRoom() - s.LabeledBytes
+
+	b.evictable = b.valueShare()
+	_, guaranteed = b.sessionShares(s.LabeledBytes)
+	return max(0, admitted), max(0, min(admitted, guaranteed))
+}

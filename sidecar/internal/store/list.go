@@ -176,8 +176,8 @@ func (s *Store) stats(c *command.GetStats) command.Result {
 	st.PerTenant = c.Keyspace.Tenant != "" && limit == u.limit
 	st.Evicted = u.evicted[command.EvictableValues].Load()
 	st.EvictedLabeled = u.evicted[command.LabeledSessions].Load()
-	st.EvictedSessions = st.EvictedLabeled +
-		u.evicted[command.ProbationarySessions].Load() + u.evicted[command.ProtectedSessions].Load()
+	st.EvictedProtected = u.evicted[command.ProtectedSessions].Load()
+	st.EvictedSessions = st.EvictedLabeled + st.EvictedProtected + u.evicted[command.ProbationarySessions].Load()
 	st.IsEvictingProtected = u.isEvictingProtected(c.Now)
 	if c.ShardFilter == nil { // near caches belong to no shard
 		st.NearCacheBytes = u.reserved.Load()
@@ -190,6 +190,7 @@ func (s *Store) stats(c *command.GetStats) command.Result {
 		st.Bytes += w.bytes
 		st.ValueBytes += w.classBytes[command.EvictableValues] + w.classBytes[command.UnevictableValues]
 		st.UnevictableBytes += w.classBytes[command.UnevictableValues] + w.classBytes[command.NamedLocks]
+		st.ProtectedBytes += w.classBytes[command.ProtectedSessions]
 		st.LabeledBytes += w.classBytes[command.LabeledSessions]
 		for sess := range w.lockedSessions {
 			if sess.holder.active(c.Now) {

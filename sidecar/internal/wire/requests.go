@@ -32,6 +32,7 @@ type StatusRequest struct {
 	Members    bool `wire:"members"`
 	Details    bool `wire:"details"`
 	Contention bool `wire:"contention"`
+	Capacity   bool `wire:"capacity"`
 }
 
 // ServerLocksRequest lists the held locks of a tenant, including session locks.

@@ -113,6 +113,7 @@ func endRequest(c *conn, req wire.EndRequest) (wire.NilResponse, error) {
 // serverStatus defers its response only if it has to query php-fpm.
 func serverStatus(c *conn, req wire.StatusRequest) (wire.StatusResponse, error) {
 	query := status.Query{Tenant: c.s.cfg.Tenant.Name, Members: req.Members, Contention: req.Contention, SessionUser: c.sessions.Listable().User}
+	query.Capacity = req.Capacity
 	if req.Details {
 		if err := c.requireOperator("view all tenants"); err != nil {
 			return wire.StatusResponse{}, err
@@ -126,7 +127,7 @@ func serverStatus(c *conn, req wire.StatusRequest) (wire.StatusResponse, error) 
 		report.SessionUser = sessionUser
 		return wire.StatusResponse(report), nil
 	}
-	if c.s.cfg.StatusMayBlock || req.Members || req.Details || req.Contention {
+	if c.s.cfg.StatusMayBlock || req.Members || req.Details || req.Contention || req.Capacity {
 		return deferResponse(c, &wait{}, respond)
 	}
 	return respond(c.s.net.Context)

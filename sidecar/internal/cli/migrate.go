@@ -122,12 +122,18 @@ func newImport() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "import {ADDRESS... | -- COMMAND...}",
 		Short: "Import sessions from Redis, memcached, files or a database",
-		Long: `Import sessions from another handler without downtime or logging users out.
+		Long: `Import sessions from another handler without logging users out.
 
 After the initial pass, the command prints the settings that switch PHP to
 coatcheck, and keeps copying. Once you apply them, requests block until a final
-pass completes, usually in under a second. With several web hosts, run the
-command on each: the final passes wait up to 20 s for the last host to switch.
+pass has scanned the whole source. The command and --dry-run say how long that
+takes, and stop if it is 30 s or more. In that case, use dual writes, or --once
+with PHP stopped.
+
+With several web hosts, run the command on each, and reload them together: the
+final passes wait up to 20 s for the last host to switch. A rolling or blue/green
+switch loses writes and logs users out, even if the command succeeds. For those,
+see "Dual writes" in /usr/share/doc/coatcheck/guides/migration.md.
 
 The command fails if a source has no sessions, if a session cannot be copied, if
 the sessions do not fit in the store, or if copies may have been evicted. If they
@@ -155,7 +161,7 @@ or |. --timeout limits the wait for each line.
 	i.migrationOptions.addFlags(cmd)
 	i.addConnectionFlags(cmd.Flags())
 	cmd.Flags().BoolVar(&i.once, "once", false, "run a single pass without waiting for PHP to switch handlers")
-	cmd.Flags().BoolVar(&i.dryRun, "dry-run", false, "count sessions without importing them")
+	cmd.Flags().BoolVar(&i.dryRun, "dry-run", false, "count sessions, and predict their memory and the wait, without importing them")
 	cmd.Flags().BoolVar(&i.force, "force", false, "continue even if a source is empty or sessions are lost")
 	return cmd
 }
@@ -210,15 +216,29 @@ func (i *importer) runPasses(ctx context.Context, out io.Writer, job *migrate.Im
 // importPlan is what a scan of the sources predicts.
 type importPlan struct {
 	memory migrate.Memory
+	wait   time.Duration // of requests, for the final pass
 }
+
+func (p importPlan) printWait(out io.Writer) {
+	fmt.Fprintf(out, "At the switch, requests will wait for about %s after the running ones have finished.\n", p.wait)
+	fmt.Fprintf(out, "All hosts must finish theirs and switch within %s. A rolling switch loses sessions.\n", migrate.SwitchWindow(p.wait))
+}
+
+const slowScanAdvice = `Use dual writes, or stop PHP on all hosts and run this command with --once.
+See "Dual writes" in /usr/share/doc/coatcheck/guides/migration.md`
 
 // planImport returns an error if the import of the scanned sessions cannot succeed.
 func (i *importer) planImport(ctx context.Context, job *migrate.Import, scan migrate.Stats) (importPlan, error) {
+	wait := scan.PredictWait()
+	if wouldTimeOut := !i.once && migrate.SwitchWindow(wait) <= 0; wouldTimeOut {
+		return importPlan{}, fmt.Errorf("requests would time out at the switch, because the final pass would block them for about %s\n%s",
+			wait, slowScanAdvice)
+	}
 	memory, err := job.PredictMemory(ctx, scan)
 	if err != nil {
 		return importPlan{}, err
 	}
-	return importPlan{memory: memory}, memory.CheckFit()
+	return importPlan{memory: memory, wait: wait}, memory.CheckFit()
 }
 
 func (i *importer) runPreview(ctx context.Context, out io.Writer, job *migrate.Import) error {
@@ -231,6 +251,9 @@ func (i *importer) runPreview(ctx context.Context, out io.Writer, job *migrate.I
 		return err
 	}
 	printWarning(out, plan.memory.CheckShare())
+	if !i.once {
+		plan.printWait(out)
+	}
 	i.printSettings(out, job.Prefix)
 	return nil
 }
@@ -312,7 +335,8 @@ func (i *importer) runUntilCutover(ctx context.Context, out io.Writer, job *migr
 	}
 	fmt.Fprintf(out, "Hosts that have started this import: %s\n", strings.Join(hosts, ", "))
 	i.printSettings(out, job.Prefix)
-	fmt.Fprintln(out, "Apply them now, and reload php-fpm. Waiting for the first request...")
+	plan.printWait(out)
+	fmt.Fprintln(out, "Apply the settings now, and reload php-fpm. Waiting for the first request...")
 	switchedAt, err := job.CopyUntilSwitch(ctx, afterCatchUp)
 	if err != nil {
 		return fmt.Errorf("interrupted before PHP switched to coatcheck: %w; rerun the import to pick up later changes", err)

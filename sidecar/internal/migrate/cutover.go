@@ -45,6 +45,12 @@ const (
 	pollInterval = 20 * time.Millisecond
 )
 
+// SwitchWindow returns how long after the first host the last one may switch, if the final pass blocks
+// requests for wait. Unless it is positive, requests would time out even on a single host.
+func SwitchWindow(wait time.Duration) time.Duration {
+	return min(switchTimeout, finalPassTimeout-wait)
+}
+
 // Join announces that this host uses the source.
 func (c *Cutover) Join(ctx context.Context) error {
 	return c.enterStage(ctx, stageUsingSource, "lease_ms", joinLease.Milliseconds())

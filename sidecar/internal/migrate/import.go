@@ -43,7 +43,16 @@ type Stats struct {
 	Bytes    int64 // total size of the sessions found
 	Outcomes Tally
 
-	storedBytes int64 // the memory that the sessions take in the daemon
+	storedBytes int64         // the memory that the sessions take in the daemon
+	duration    time.Duration // of reading all sources
+	startup     time.Duration // the longest that a source took to yield its first session
+}
+
+// PredictWait returns how long a final pass would block requests, given the result of Scan. The pass
+// before it notices the switch only at a session, so a query that has just begun runs to its end.
+func (s Stats) PredictWait() time.Duration {
+	const precision = 100 * time.Millisecond
+	return (s.startup + s.duration).Truncate(precision) + precision
 }
 
 // ErrNoSessions is returned for a source without sessions. The address may be wrong, or the source
@@ -93,9 +102,13 @@ func (i *Import) runPass(ctx context.Context, checkpoint func() error) (Stats, e
 	var errEmpty error
 	for _, source := range i.Sources {
 		scannedBefore := stats.Scanned
+		start := time.Now()
 		err := source.Each(ctx, stats.Outcomes, func(s Session) error {
 			if err := checkpoint(); err != nil {
 				return err
+			}
+			if stats.Scanned == scannedBefore {
+				stats.startup = max(stats.startup, time.Since(start))
 			}
 			if _, isInSeveralSources := seen[s.ID]; !isInSeveralSources {
 				stats.storedBytes += store.EstimateImportCost(s.ID, i.Owner, s.Data)
@@ -113,6 +126,7 @@ func (i *Import) runPass(ctx context.Context, checkpoint func() error) (Stats, e
 		if err != nil {
 			return stats, fmt.Errorf("copy sessions from %s: %w", source, err)
 		}
+		stats.duration += time.Since(start)
 		if stats.Scanned == scannedBefore && !i.AllowEmpty {
 			errEmpty = fmt.Errorf("%w in %s", ErrNoSessions, source)
 		}

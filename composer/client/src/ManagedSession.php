@@ -189,6 +189,16 @@ final class ManagedSession
         return $opened;
     }
 
+    /**
+     * Returns what the daemon has now, without the lock and without changing this object.
+     *
+     * @throws CoatcheckException if the request fails
+     */
+    public function fetchLatest(): SessionOpenResult
+    {
+        return $this->client->openSession($this->id, prefix: $this->options->prefix);
+    }
+
     /** Makes the daemon reject unlocked writes even if the session was destroyed before the read. */
     public function discardFencingToken(): void
     {
@@ -434,7 +444,7 @@ final class ManagedSession
         if ($this->copy !== 0) {
             return null; // only its lock holder can read a copy
         }
-        $stored = $this->client->openSession($this->id, prefix: $this->options->prefix);
+        $stored = $this->fetchLatest();
         $resolution = $stored->isFound ? $resolve($stored->data) : null;
         return $resolution === null ? null : $resolution + ['revision' => $stored->revision];
     }

@@ -56,7 +56,8 @@ if (!\function_exists(__NAMESPACE__ . '\\register')) {
         }
         $module = \strtolower((string) \ini_get('session.save_handler'));
         if ($old === null && $module === 'user') {
-            throw new InvalidArgumentException('a session handler is already registered; pass it to migrate() as $old, '
+            throw new InvalidArgumentException('a session handler is already registered; call migrate() only once. If that '
+                . 'handler is the site\'s own, pass it to migrate() as $old, '
                 . 'or set session.save_handler to a built-in handler, such as files, redis or memcached');
         }
         $old ??= new \SessionHandler();

@@ -163,6 +163,46 @@ final class MigrationTest extends SessionTestCase
         self::assertSame('n|i:2;', $this->readStoredData(self::ID, $this->directory));
     }
 
+    public function testWriteThatLiveRejectsDoesNotStayInOldStore(): void
+    {
+        $redis = $this->startRedis();
+        $this->start('live', 'count')->wait();
+        $writer = $this->startPaused('live', 'count,pause');
+        $this->start('before', 'destroy')->wait();
+        $this->client->destroySession(self::ID);
+        $this->resumeHolder();
+
+        self::assertStringContainsString('rejected (destroyed)', $writer->wait());
+        self::assertSame('empty', $this->start('before', '')->body());
+        $redis->terminate('KILL');
+    }
+
+    public function testRequestWithoutLockLeavesWriteOfHolderInOldStore(): void
+    {
+        $this->options = ['lock_wait' => 0];
+        $holder = $this->startPaused('live', 'count,pause', ['handler' => 'none']);
+        $late = $this->startPaused('live', 'count,count,pause', ['handler' => 'none'], 'late');
+        $this->resumeHolder();
+        $holder->wait();
+        $this->resumeHolder('late');
+
+        self::assertStringContainsString('rejected (conflict)', $late->wait());
+        self::assertStringEqualsFile("$this->directory/encoded_" . self::ID, base64_encode('n|i:1;'));
+    }
+
+    public function testFullRedisStillServesUnchangedSession(): void
+    {
+        $redis = $this->startRedis();
+        $this->start('shadow', 'count')->wait();
+        $admin = new \Redis();
+        $admin->connect("$this->directory/redis.sock");
+        $admin->config('SET', 'maxmemory', '1');
+
+        self::assertSame(['1', '1'], [$this->start('before', 'close')->body(), $this->start('shadow', 'close')->body()]);
+        self::assertStringContainsString('failed to refresh session', $this->readLog());
+        $redis->terminate('KILL');
+    }
+
     public function testSecondaryFailsNoRequestSetsNoCookieAndLeaksNoSecret(): void
     {
         foreach (['false', 'warning', 'exception'] as $index => $fault) {

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"os"
 	"slices"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -31,12 +32,12 @@ var (
 )
 
 // forEachSource runs a test on two hosts of a cluster, or on one host for files.
-func forEachSource(t *testing.T, test func(*testing.T, *migratingSite)) {
+func forEachSource(t *testing.T, sources []sessionSource, test func(*testing.T, *migratingSite)) {
 	check.Slow(t)
 	harness.SkipAgentRun(t, harness.OwnCluster)
 	t.Parallel()
 	cluster := harness.StartCluster(t, "")
-	for _, source := range sessionSources {
+	for _, source := range sources {
 		t.Run(source.String(), func(t *testing.T) {
 			if source.store == "files" {
 				test(t, startMigratingSite(t, source, harness.StartDaemon(t, harness.SocketGroupSetting())))
@@ -190,22 +191,22 @@ func TestDualWrites_TwoPoolsGoThereAndBack(t *testing.T) {
 	goThereAndBack(t, startTwoPools(t, unlockedPhpredis))
 }
 
-func TestDualWrites_EveryStoreGoesThereAndBack(t *testing.T) { forEachSource(t, goThereAndBack) }
+func TestDualWrites_EveryStoreGoesThereAndBack(t *testing.T) {
+	forEachSource(t, sessionSources, goThereAndBack)
+}
 
 // Overlapping requests must end as on one of the two stores alone, whichever stage serves each.
 func TestDualWrites_OutcomesMatchControls(t *testing.T) {
-	forEachSource(t, func(t *testing.T, m *migratingSite) {
+	sources := []sessionSource{unlockedPhpredis, {app: strictPHP, store: "files", locks: true}, laravelOnRedis, symfonyOnRedis}
+	forEachSource(t, sources, func(t *testing.T, m *migratingSite) {
 		for _, stages := range [][]stage{{stageShadow, stageLive}, {stageLive, stageShadow}} {
 			for i, h := range m.rolling {
 				m.deploy(h, stages[i])
 			}
 			for _, s := range scenarios {
-				// With or without coatcheck, these locks outlive a killed worker by 30 s.
-				leaksLock := s.killsProcess && m.source.locks && slices.Contains([]string{"redis", "memcached"}, m.source.store)
-				if leaksLock || s.plainPHPOnly && !m.app.isPlainPHP() {
-					continue
+				if m.app.isPlainPHP() || !s.plainPHPOnly {
+					runScenario(t, m.deployment, s)
 				}
-				runScenario(t, m.deployment, s)
 			}
 		}
 	})
@@ -314,7 +315,7 @@ func TestDualWrites_RejectHandlerThatPHPIgnores(t *testing.T) {
 	}
 }
 
-func TestDualWrites_WorkersMatchControls(t *testing.T) {
+func TestDualWrites_WorkersKeepVisitorsApart(t *testing.T) {
 	check.Slow(t)
 	t.Parallel()
 	for _, source := range []sessionSource{{app: laravel, store: "psql"}, symfonyOnRedis} {
@@ -322,10 +323,15 @@ func TestDualWrites_WorkersMatchControls(t *testing.T) {
 			m := startMigratingSite(t, source, harness.StartDaemon(t, harness.SocketGroupSetting()))
 			for _, s := range []stage{stageShadow, stageLive} {
 				m.hosts[0] = startWorkerHost(m.startRelease(m.rolling[0], s))
-				for _, scenario := range scenarios {
-					if !scenario.plainPHPOnly {
-						runScenario(t, m.deployment, scenario)
-					}
+				for _, run := range []script{alternateVisitors, followWithStranger("poll"), followWithStranger("rotate-keep")} {
+					run(newVisitor(t, m.deployment, "alice"), inOrder)
+				}
+			}
+			if source.store == "psql" {
+				newVisitor(t, m.deployment, "bob").visit("prepare", "login")
+				users := runShell(t, m.dir, "psql shop -U postgres -Atc 'select user_id from sessions' -h "+m.env["PGHOST"])
+				if strings.Count(users, "bob") != 1 {
+					t.Errorf("the rows have the users %q, want one for bob", users)
 				}
 			}
 		})

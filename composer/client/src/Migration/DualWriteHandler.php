@@ -16,7 +16,7 @@ use Coatcheck\InvalidArgumentException;
  * - Both stages read coatcheck first and write it last. Its lock therefore covers the reads and
  *   writes of the old store, and hosts in different stages exclude each other.
  * - The primary's results, warnings and exceptions reach the application unchanged. The secondary's
- *   never do; see SecondaryGuard.
+ *   never do; see StoreGuard.
  * - A store that could not be read is not written, but a logout is still attempted there.
  * - A request that waited while the session was destroyed has coatcheck's temporary copy. It leaves
  *   the old store alone, where it would find no session, or write the destroyed one back.
@@ -25,7 +25,8 @@ use Coatcheck\InvalidArgumentException;
  */
 class DualWriteHandler implements \SessionHandlerInterface, \SessionIdInterface, \SessionUpdateTimestampHandlerInterface
 {
-    private readonly SecondaryGuard $guard;
+    private readonly StoreGuard $oldStoreGuard;
+    private readonly StoreGuard $coatcheckGuard;
 
     /** @var array{string, string}|null the arguments of open(), until close(). Laravel calls neither. */
     private ?array $openArguments = null;
@@ -54,7 +55,8 @@ class DualWriteHandler implements \SessionHandlerInterface, \SessionIdInterface,
         if ($old instanceof ManagedSessionHandlerInterface || $old instanceof self) {
             throw self::createSelfMigrationError();
         }
-        $this->guard = new SecondaryGuard($stage);
+        $this->oldStoreGuard = new StoreGuard($stage, 'the old store');
+        $this->coatcheckGuard = new StoreGuard($stage, 'coatcheck');
     }
 
     public static function createSelfMigrationError(): InvalidArgumentException
@@ -150,8 +152,8 @@ class DualWriteHandler implements \SessionHandlerInterface, \SessionIdInterface,
         $served = $versions === null ? $data : (string) $versions->served;
         return $this->saveToBoth(
             $id,
-            static fn (\SessionHandlerInterface $store, ?string $stored) => $stored === null || $stored === $served
-                ? self::touch($store, $id, $served)
+            fn (\SessionHandlerInterface $store, ?string $stored) => $stored === null || $stored === $served
+                ? $this->touch($store, $id, $served)
                 : $store->write($id, $served),
         );
     }
@@ -248,9 +250,10 @@ class DualWriteHandler implements \SessionHandlerInterface, \SessionIdInterface,
         }
         $versions->old = $this->callOldStore('read', $id, fn () => $this->old->read($id)) ?? '';
         $versions->served = $this->selectPrimary($versions->old, $versions->coatcheck);
-        $isMissingFromOne = $versions->differ() && ($versions->old === '' || $versions->coatcheck === '');
-        if ($isMissingFromOne && $versions->served !== '') {
-            $this->guard->logMissingSession($id);
+        if ($versions->differ() && $versions->coatcheck === '') {
+            $this->coatcheckGuard->logMissingSession($id);
+        } elseif ($versions->differ() && $versions->old === '') {
+            $this->oldStoreGuard->logMissingSession($id);
         }
         return $versions;
     }
@@ -258,8 +261,15 @@ class DualWriteHandler implements \SessionHandlerInterface, \SessionIdInterface,
     /** Without the lock, the stores also differ while another request writes them. A copy would undo that write. */
     private function isOutdated(StoredVersions $versions): bool
     {
-        $isUnlocked = $this->coatcheck->findSession($versions->id)?->lockState() === SessionLockState::NotNeeded;
-        return $isUnlocked && $this->selectPrimary($this->old, $this->coatcheck)->read($versions->id) !== $versions->served;
+        $session = $this->coatcheck->findSession($versions->id);
+        if ($session === null || $session->lockState() === SessionLockState::Held) {
+            return false;
+        }
+        if ($this->stage === Stage::Live) {
+            return $this->coatcheckGuard->run('read', $session->id, static fn () => $session->fetchLatest()->data) !== $versions->served;
+        }
+        // After a lock timeout, coatcheck itself rejects an outdated write.
+        return !$session->lacksLock() && $this->old->read($session->id) !== $versions->served;
     }
 
     /** @param \Closure(\SessionHandlerInterface, ?string): mixed $save takes a store and its version, if that was read */
@@ -274,13 +284,32 @@ class DualWriteHandler implements \SessionHandlerInterface, \SessionIdInterface,
             default => $this->callOldStore('write', $id, fn () => $save($this->old, $inOldStore)),
         };
         $hasPrimaryFailed = $this->stage === Stage::Shadow && $oldResult === false;
-        $coatcheckResult = $hasPrimaryFailed || $inCoatcheck === false
-            ? false
-            : $this->callCoatcheck('write', $id, fn () => $save($this->coatcheck, $inCoatcheck));
+        $coatcheckResult = false;
+        try {
+            if (!$hasPrimaryFailed && $inCoatcheck !== false) {
+                $coatcheckResult = $this->callCoatcheck('write', $id, fn () => $save($this->coatcheck, $inCoatcheck));
+            }
+        } finally {
+            $isOnlyInSecondary = $this->stage === Stage::Live && $coatcheckResult === false && $oldResult !== false;
+            if ($isOnlyInSecondary) {
+                $this->callOldStore('revert', $id, fn () => $this->revertOldStore($id));
+            }
+        }
         return $this->selectPrimary($oldResult, $coatcheckResult) !== false;
     }
 
-    private static function touch(\SessionHandlerInterface $store, #[\SensitiveParameter] string $id, #[\SensitiveParameter] string $data): mixed
+    /** The old store has no fencing, so it has accepted the write that coatcheck has rejected. */
+    private function revertOldStore(#[\SensitiveParameter] string $id): mixed
+    {
+        $latest = $this->coatcheck->findSession($id)?->fetchLatest();
+        return match ($latest?->isFound) {
+            true => $this->old->write($id, $latest->data),
+            false => $this->destroyInOldStore($id),
+            null => false,
+        };
+    }
+
+    private function touch(\SessionHandlerInterface $store, #[\SensitiveParameter] string $id, #[\SensitiveParameter] string $data): mixed
     {
         if (method_exists($store, 'updateTimestamp')) {
             return $store->updateTimestamp($id, $data);
@@ -289,12 +318,14 @@ class DualWriteHandler implements \SessionHandlerInterface, \SessionIdInterface,
             return $store->write($id, $data); // as PHP does
         }
         // PHP's SessionHandler hides the touch of the handler behind it. A write must not undo the
-        // changes of a host that does not take coatcheck's lock yet.
-        return match ($store->read($id)) {
+        // changes of a host that does not take coatcheck's lock yet. Nor may it fail the request, because
+        // a touch succeeds in a full Redis, and without phpredis's lock.
+        $this->oldStoreGuard->run('refresh', $id, static fn () => match ($store->read($id)) {
             false => false,
             $data => $store->write($id, $data),
             default => true,
-        };
+        });
+        return true;
     }
 
     private function destroyInOldStore(#[\SensitiveParameter] string $id): bool
@@ -343,11 +374,11 @@ class DualWriteHandler implements \SessionHandlerInterface, \SessionIdInterface,
         if ($this->hasOldStoreFailedToOpen) {
             return false;
         }
-        return $this->stage === Stage::Shadow ? $operation() : $this->guard->run($action, $id, $operation);
+        return $this->stage === Stage::Shadow ? $operation() : $this->oldStoreGuard->run($action, $id, $operation);
     }
 
     private function callCoatcheck(string $action, #[\SensitiveParameter] string $id, \Closure $operation): mixed
     {
-        return $this->stage === Stage::Live ? $operation() : $this->guard->run($action, $id, $operation);
+        return $this->stage === Stage::Live ? $operation() : $this->coatcheckGuard->run($action, $id, $operation);
     }
 }

@@ -8,18 +8,18 @@ use Coatcheck\Client\Process;
 use Coatcheck\Client\SessionHandle;
 
 /**
- * Keeps the secondary store from affecting a request, and logs what that store has missed.
+ * Keeps a store from affecting a request, and logs what that store has missed.
  *
  * Operators proceed when the messages stop, so they go to PHP's error log. An application's logger
  * commonly discards warnings in production.
  *
  * @internal
  */
-final class SecondaryGuard
+final class StoreGuard
 {
     private const MAX_CAUSE_BYTES = 400;
 
-    public function __construct(private readonly Stage $stage)
+    public function __construct(private readonly Stage $stage, private readonly string $storeName)
     {
     }
 
@@ -50,24 +50,19 @@ final class SecondaryGuard
         self::restoreCookies($cookies);
         if ($result === false) {
             $object = $id === '' ? 'sessions' : 'session ' . SessionHandle::of($id);
-            $this->log("failed to $action $object in {$this->nameStore()}: " . self::redact($cause, $id));
+            $this->log("failed to $action $object in $this->storeName: " . self::redact($cause, $id));
         }
         return $result;
     }
 
     public function logMissingSession(#[\SensitiveParameter] string $id): void
     {
-        $this->log('session ' . SessionHandle::of($id) . " was missing from {$this->nameStore()}");
+        $this->log('session ' . SessionHandle::of($id) . " was missing from $this->storeName");
     }
 
     private function log(string $message): void
     {
         Process::logError("coatcheck migration ({$this->stage->value}): $message");
-    }
-
-    private function nameStore(): string
-    {
-        return $this->stage === Stage::Shadow ? 'coatcheck' : 'the old store';
     }
 
     /** Database libraries wrap an exception to add the query's parameters, which include the data. */

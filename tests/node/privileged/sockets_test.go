@@ -61,8 +61,8 @@ func TestImport_DoesNotReadOversizedRedisValue(t *testing.T) {
 		redis-cli -s "$1" set PHPREDIS_SESSION:small 'a|i:1;'`, socket)
 	h.expect(1, "1 LOST: larger than limits.max_frame", "import", "--once", "--lifetime", "1h", "--user", attacker, "unix://"+socket)
 	stats, err := exec.Command("redis-cli", "-s", socket, "info", "commandstats").Output()
-	if err != nil || !strings.Contains(string(stats), "cmdstat_get:calls=1,") {
-		t.Errorf("want one GET, for the small session: %v\n%s", err, stats)
+	if err != nil || !strings.Contains(string(stats), "cmdstat_get:calls=2,") {
+		t.Errorf("want only the GETs that count and copy the small session: %v\n%s", err, stats)
 	}
 }
 

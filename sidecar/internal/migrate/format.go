@@ -111,8 +111,8 @@ func (p PHP) classifyOtherKey(key string, head []byte) Outcome {
 }
 
 var (
-	// customID matches an ID that an application may have chosen.
-	customID = regexp.MustCompile(`^[\w,.:-]{1,256}$`)
+	// customID matches an ID that an application may have chosen, including one in base64.
+	customID = regexp.MustCompile(`^([\w,.:-]{1,256}|[\w+/-]{22,256}=*)$`)
 	// prefixedID matches the rest of a longer key prefix, followed by an ID that PHP may have generated.
 	prefixedID = regexp.MustCompile(`[^A-Za-z0-9,-][A-Za-z0-9,-]{22,256}$`)
 )

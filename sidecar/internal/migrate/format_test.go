@@ -61,6 +61,7 @@ func TestRedis_ReportsEveryPossibleLoss(t *testing.T) {
 		{"zstd", Native, "id", binary("28b52ffd20063100006e7c693a313b"), Undecodable},
 		{"lock", Native, "id_LOCK", "host|1", NotSession},
 		{"custom ID", Native, "api_1", "n|i:1;", InvalidID},
+		{"base64 ID", Native, "q83v+Zk1/Lw9aB7xYt2mNc0pRs4=", "n|i:1;", InvalidID},
 		{"longer prefix", Native, "{shop}/" + validID, "n|i:1;", InvalidID},
 		{"scanner", Symfony, "' OR 1=1--", "n|i:1;", MalformedID},
 

@@ -43,9 +43,10 @@ type Stats struct {
 	Bytes    int64 // total size of the sessions found
 	Outcomes Tally
 
-	storedBytes int64         // the memory that the sessions take in the daemon
-	duration    time.Duration // of reading all sources
-	startup     time.Duration // the longest that a source took to yield its first session
+	storedBytes  int64         // the memory that the sessions take in the daemon
+	largestBytes int64         // the same for the largest session
+	duration     time.Duration // of reading all sources
+	startup      time.Duration // the longest that a source took to yield its first session
 }
 
 // PredictWait returns how long a final pass would block requests, given the result of Scan. The pass
@@ -111,7 +112,9 @@ func (i *Import) runPass(ctx context.Context, checkpoint func() error) (Stats, e
 				stats.startup = max(stats.startup, time.Since(start))
 			}
 			if _, isInSeveralSources := seen[s.ID]; !isInSeveralSources {
-				stats.storedBytes += store.EstimateImportCost(s.ID, i.Owner, s.Data)
+				cost := store.EstimateImportCost(s.ID, i.Owner, s.Data)
+				stats.storedBytes += cost
+				stats.largestBytes = max(stats.largestBytes, cost)
 			} else if s.Precedence == ReplacesOwn {
 				s.Precedence = ReplacesNone
 			}

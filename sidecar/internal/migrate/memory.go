@@ -42,15 +42,17 @@ func (i *Import) PredictMemory(ctx context.Context, scan Stats) (Memory, error) 
 	if err != nil {
 		return Memory{}, err
 	}
-	result, err := i.To.Call(ctx, "server.sessions", wire.Fields("prefix", i.Prefix, "own_user", true, "limit", 1))
+	const maxListed = 1000
+	result, err := i.To.Call(ctx, "server.sessions", wire.Fields("prefix", i.Prefix, "own_user", true, "limit", maxListed))
 	if err != nil {
 		return Memory{}, fmt.Errorf("look for sessions that were imported earlier: %w", err)
 	}
-	m.pendingBytes = scan.storedBytes
-	if sessions, _ := result.([]any); len(sessions) > 0 {
-		// Any of the stored sessions may be a copy from an earlier run or another host.
-		m.pendingBytes = max(0, scan.storedBytes-m.capacity.ProtectedBytes-m.capacity.LabeledBytes)
+	// Any session of the namespace may be a copy from an earlier run or another host.
+	maxCopiedBytes := m.capacity.ProtectedBytes + m.capacity.LabeledBytes
+	if sessions, _ := result.([]any); len(sessions) < maxListed {
+		maxCopiedBytes = min(maxCopiedBytes, int64(len(sessions))*scan.largestBytes)
 	}
+	m.pendingBytes = max(0, scan.storedBytes-maxCopiedBytes)
 	return m, nil
 }
 

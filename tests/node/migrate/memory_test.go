@@ -85,6 +85,9 @@ func TestImport_CountsOtherSitesButNotItsOwnCopies(t *testing.T) {
 	}
 	requireFailure(t, startCLI(t, d, "import", "--once", "--prefix", "third", address), "do not fit")
 	requireSessionCount(t, d, 64)
+
+	requireSuccess(t, startCLI(t, d, "import", "--once", "--prefix", "third", startLargeSource(t, 1)), shareWarning)
+	requireFailure(t, startCLI(t, d, "import", "--dry-run", "--prefix", "third", address), "do not fit")
 }
 
 func TestImport_NamesLimitThatPreventsEviction(t *testing.T) {

@@ -29,6 +29,11 @@ final class SiteHandler implements \SessionHandlerInterface, \SessionIdInterface
         return 'site_' . bin2hex(random_bytes(16));
     }
 
+    public function validateId(string $id): bool
+    {
+        return is_file(self::locate($id));
+    }
+
     public function read(string $id): string
     {
         setcookie('old_store', 'read');

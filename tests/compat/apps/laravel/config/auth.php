@@ -6,5 +6,9 @@ declare(strict_types=1);
 return [
     'defaults' => ['guard' => 'web'],
     'guards' => ['web' => ['driver' => 'session', 'provider' => 'users']],
-    'providers' => ['users' => ['driver' => 'database', 'table' => 'users']],
+    'providers' => [
+        'users' => getenv('DATABASE_CONNECTION')
+            ? ['driver' => 'database', 'table' => 'users']
+            : ['driver' => 'eloquent', 'model' => Illuminate\Auth\GenericUser::class],
+    ],
 ];

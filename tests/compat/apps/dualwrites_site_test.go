@@ -40,10 +40,10 @@ type dualWritesGuide struct {
 
 func readDualWritesGuide(t *testing.T) dualWritesGuide {
 	const heading = "## Dual writes"
-	sh := readCodeBlocks(t, migrationGuide, heading, "sh", 2)
-	php := readCodeBlocks(t, migrationGuide, heading, "php", 2)
-	ini := readCodeBlocks(t, migrationGuide, heading, "ini", 6)
-	yaml := readCodeBlocks(t, migrationGuide, heading, "yaml", 3)
+	sh := harness.ReadCodeBlocks(t, migrationGuide, heading, "sh", 2)
+	php := harness.ReadCodeBlocks(t, migrationGuide, heading, "php", 2)
+	ini := harness.ReadCodeBlocks(t, migrationGuide, heading, "ini", 6)
+	yaml := harness.ReadCodeBlocks(t, migrationGuide, heading, "yaml", 3)
 	return dualWritesGuide{
 		install: sh[0], deleteSessions: sh[1],
 		prependPool: ini[0], finalPool: ini[3], memcachedPool: ini[5],

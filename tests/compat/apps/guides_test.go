@@ -18,19 +18,19 @@ func TestLaravelGuide_RemovingRedisLosesNoJob(t *testing.T) {
 	check.Slow(t)
 	t.Parallel()
 	app, stopRedis := installQueueApp(t, "laravel")
-	commands := readCodeBlocks(t, "laravel.md", removalHeading, "sh", 3)
+	commands := harness.ReadCodeBlocks(t, "laravel.md", removalHeading, "sh", 3)
 	runShell(t, app, "php artisan queue:failed-table; php artisan shop:order first; php artisan shop:order retried")
 
 	runShell(t, app, commands[0])
 	env := filepath.Join(app, ".env")
-	writeFile(t, env, readFile(t, env)+readCodeBlocks(t, "laravel.md", removalHeading, "ini", 1)[0])
+	writeFile(t, env, readFile(t, env)+harness.ReadCodeBlocks(t, "laravel.md", removalHeading, "ini", 1)[0])
 	runShell(t, app, commands[1])
 	runShell(t, app, "php artisan shop:order second")
 	if sizes := runShell(t, app, commands[2]); !regexp.MustCompile(`default[ .|]+\[?0\b`).MatchString(sizes) {
 		t.Errorf("the Redis queue is not empty:\n%s", sizes)
 	}
 
-	runShell(t, app, `php artisan shop:sql "`+readCodeBlocks(t, "laravel.md", removalHeading, "sql", 1)[0]+`"`)
+	runShell(t, app, `php artisan shop:sql "`+harness.ReadCodeBlocks(t, "laravel.md", removalHeading, "sql", 1)[0]+`"`)
 
 	stopRedis()
 	writeFile(t, filepath.Join(app, "var/restocked"), "")
@@ -41,7 +41,7 @@ func TestLaravelGuide_RemovingRedisLosesNoJob(t *testing.T) {
 func TestSymfonyGuide_RemovingRedisLosesNoMessage(t *testing.T) {
 	t.Parallel()
 	app, stopRedis := installQueueApp(t, "symfony")
-	commands := readCodeBlocks(t, "symfony.md", removalHeading, "sh", 2)
+	commands := harness.ReadCodeBlocks(t, "symfony.md", removalHeading, "sh", 2)
 	deploy := func(config string) {
 		writeFile(t, filepath.Join(app, "config/packages/messenger.yaml"), config)
 		// cache:clear keeps a container that was built in the same second.
@@ -49,7 +49,7 @@ func TestSymfonyGuide_RemovingRedisLosesNoMessage(t *testing.T) {
 	}
 	runShell(t, app, "php bin/console shop:order first")
 
-	config := readCodeBlocks(t, "symfony.md", removalHeading, "yaml", 1)[0]
+	config := harness.ReadCodeBlocks(t, "symfony.md", removalHeading, "yaml", 1)[0]
 	deploy(config)
 	runShell(t, app, commands[0])
 	runShell(t, app, "php bin/console shop:order second")
@@ -94,23 +94,6 @@ func runShell(t *testing.T, dir, commands string) string {
 		t.Fatalf("%s\n%v\n%s", commands, err, output)
 	}
 	return string(output)
-}
-
-// readCodeBlocks returns the code blocks of a language in a section of a guide, including its
-// subsections. It requires their exact count, so that a new step cannot go untested.
-func readCodeBlocks(t *testing.T, guide, heading, language string, count int) []string {
-	t.Helper()
-	_, section, _ := strings.Cut(readFile(t, filepath.Join(harness.Root, "docs/guides", guide)), "\n"+heading+"\n")
-	section, _, _ = strings.Cut(section, "\n## ")
-	var blocks []string
-	for _, m := range regexp.MustCompile("(?s)( *)```"+language+"\n(.*?) *```").FindAllStringSubmatch(section, -1) {
-		indent := regexp.MustCompile("(?m)^" + m[1])
-		blocks = append(blocks, indent.ReplaceAllString(m[2], ""))
-	}
-	if len(blocks) != count {
-		t.Fatalf("%s has %d %s blocks under %q, want %d", guide, len(blocks), language, heading, count)
-	}
-	return blocks
 }
 
 // insertBefore inserts text before the last occurrence of marker in a file.

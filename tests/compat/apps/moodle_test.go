@@ -30,7 +30,7 @@ func startMoodle(t *testing.T, daemon *harness.Daemon, poolConf ...string) *mood
 	// The class must resolve a symbolic link as the import does.
 	harness.MkdirForWorkers(t, m.path("shared sessions"))
 	harness.Must(t, os.Symlink("shared sessions", m.path("sessions")))
-	writeFile(t, m.path("coatcheck.php"), readCodeBlocks(t, "moodle.md", "## Configure", "php", 1)[0])
+	writeFile(t, m.path("coatcheck.php"), harness.ReadCodeBlocks(t, "moodle.md", "## Configure", "php", 1)[0])
 	m.selectCoatcheck()
 	m.pool = harness.StartPool(t, harness.NewDir(t), harness.PoolConfig{
 		Docroot: m.dir,
@@ -54,7 +54,7 @@ func (m *moodleSite) path(name string) string { return filepath.Join(m.dir, name
 func (m *moodleSite) selectFiles() { writeFile(m.t, m.path("config.php"), "") }
 
 func (m *moodleSite) selectCoatcheck() {
-	lines := readCodeBlocks(m.t, "moodle.md", "## Migrate", "php", 1)[0]
+	lines := harness.ReadCodeBlocks(m.t, "moodle.md", "## Migrate", "php", 1)[0]
 	writeFile(m.t, m.path("config.php"), "<?php "+strings.ReplaceAll(lines, "/etc/moodle", m.dir))
 }
 

@@ -40,7 +40,7 @@ func buildExtension(t *testing.T, version string) string {
 	dir, name := harness.NewDir(t), "php_coatcheck-"+version+"-src"
 	runShell(t, dir, "tar -xzf "+filepath.Join(harness.Root, "dist", name+".tgz"))
 	dir = filepath.Join(dir, name)
-	runShell(t, dir, readCodeBlocks(t, "install.md", "## The extension from source", "sh", 1)[0])
+	runShell(t, dir, harness.ReadCodeBlocks(t, "install.md", "## The extension from source", "sh", 1)[0])
 	got := runShell(t, dir, `php -n -d extension=$PWD/modules/coatcheck.so -r 'echo phpversion("coatcheck");'`)
 	if got != version {
 		t.Fatalf("the extension has version %q, want %q", got, version)
@@ -51,7 +51,7 @@ func buildExtension(t *testing.T, version string) string {
 func followPHPGuide(t *testing.T, ini []string) {
 	const guide = "php.md"
 	s := startReleaseSite(t, "php", ini)
-	runShell(t, s.app, readCodeBlocks(t, guide, "## Installation", "sh", 1)[0])
+	runShell(t, s.app, harness.ReadCodeBlocks(t, guide, "## Installation", "sh", 1)[0])
 
 	examples := "<?php\n"
 	for _, section := range []struct {
@@ -64,7 +64,7 @@ func followPHPGuide(t *testing.T, ini []string) {
 		{heading: "PSR-16 and PSR-6", blocks: 1},
 		{heading: "Sessions without the extension", blocks: 1},
 	} {
-		examples += strings.Join(readCodeBlocks(t, guide, "## "+section.heading, "php", section.blocks), "")
+		examples += strings.Join(harness.ReadCodeBlocks(t, guide, "## "+section.heading, "php", section.blocks), "")
 	}
 	writeFile(t, filepath.Join(s.app, "examples.php"), examples)
 
@@ -78,20 +78,20 @@ func followLaravelGuide(t *testing.T, ini []string) {
 	const guide = "laravel.md"
 	s := startReleaseSite(t, "laravel", ini)
 	other := startOtherDaemon(t)
-	commands := readCodeBlocks(t, guide, "## Installation", "sh", 2)
+	commands := harness.ReadCodeBlocks(t, guide, "## Installation", "sh", 2)
 	runShell(t, s.app, commands[0])
 	env := filepath.Join(s.app, ".env")
-	writeFile(t, env, readFile(t, env)+readCodeBlocks(t, guide, "## Installation", "ini", 1)[0])
+	writeFile(t, env, readFile(t, env)+harness.ReadCodeBlocks(t, guide, "## Installation", "ini", 1)[0])
 	status := runShell(t, s.app, commands[1])
 	if !regexp.MustCompile(`(?s)cache +\| coatcheck.*session +\| coatcheck`).MatchString(status) {
 		t.Errorf("coatcheck:status does not show both drivers:\n%s", status)
 	}
 
-	runShell(t, s.app, readCodeBlocks(t, guide, "## Configuration", "sh", 1)[0])
+	runShell(t, s.app, harness.ReadCodeBlocks(t, guide, "## Configuration", "sh", 1)[0])
 	if !exists(filepath.Join(s.app, "config/coatcheck.php")) {
 		t.Error("config/coatcheck.php was not published")
 	}
-	insertBefore(t, filepath.Join(s.app, "config/cache.php"), "];", readCodeBlocks(t, guide, "## Configuration", "php", 1)[0])
+	insertBefore(t, filepath.Join(s.app, "config/cache.php"), "];", harness.ReadCodeBlocks(t, guide, "## Configuration", "php", 1)[0])
 
 	s.checkCounters(other)
 }
@@ -100,11 +100,11 @@ func followSymfonyGuide(t *testing.T, ini []string) {
 	const guide = "symfony.md"
 	s := startReleaseSite(t, "symfony", ini)
 	other := startOtherDaemon(t)
-	runShell(t, s.app, readCodeBlocks(t, guide, "## Installation", "sh", 1)[0])
-	insertBefore(t, filepath.Join(s.app, "config/bundles.php"), "];", readCodeBlocks(t, guide, "## Installation", "php", 1)[0])
+	runShell(t, s.app, harness.ReadCodeBlocks(t, guide, "## Installation", "sh", 1)[0])
+	insertBefore(t, filepath.Join(s.app, "config/bundles.php"), "];", harness.ReadCodeBlocks(t, guide, "## Installation", "php", 1)[0])
 
 	major := runShell(t, s.app, `php -r 'require "vendor/autoload.php"; echo App\Kernel::MAJOR_VERSION;'`)
-	for i, block := range readCodeBlocks(t, guide, "## Configuration", "yaml", 6) {
+	for i, block := range harness.ReadCodeBlocks(t, guide, "## Configuration", "yaml", 6) {
 		if major == "5" && strings.Contains(block, "semaphore:") {
 			continue // as the guide says, Symfony 5.4 has no such option
 		}
@@ -138,7 +138,7 @@ func (s *site) checkCounters(other *harness.Daemon) {
 
 func followWordPressGuide(t *testing.T, extension string) {
 	const guide = "wordpress.md"
-	commands := readCodeBlocks(t, guide, "## Installation", "sh", 3)
+	commands := harness.ReadCodeBlocks(t, guide, "## Installation", "sh", 3)
 	unzip, require, link := commands[0], commands[1], commands[2]
 	const initialize = `echo '{"repositories": {"packagist.org": false}}' >composer.json` + "\n"
 	// composer/installers is not available without Packagist. This is its effect.
@@ -152,10 +152,10 @@ func followWordPressGuide(t *testing.T, extension string) {
 		ini              []string
 	}{
 		"unzip":      {commands: unzip},
-		"readme":     {commands: readCodeBlocks(t, "../../README.md", "### WordPress", "sh", 2)[0]},
+		"readme":     {commands: harness.ReadCodeBlocks(t, "../../README.md", "### WordPress", "sh", 2)[0]},
 		"extension":  {commands: unzip, ini: []string{extension}},
 		"composer":   {commands: initialize + require + link},
-		"installers": {commands: initialize + require + move, config: readCodeBlocks(t, guide, "### With Composer", "php", 1)[0]},
+		"installers": {commands: initialize + require + move, config: harness.ReadCodeBlocks(t, guide, "### With Composer", "php", 1)[0]},
 	} {
 		t.Run(name, func(t *testing.T) {
 			w := fixture.startSiteWith(t, name, siteConfig{ini: c.ini})

@@ -28,6 +28,8 @@ COPY --from=build /out/bin/coatcheck /usr/local/bin/coatcheck
 COPY --from=build /out/copyright /usr/share/doc/coatcheck/copyright
 # A new volume inherits the owner and mode of its mount point.
 COPY --from=build --chown=10001:10001 /out/volumes /
+# For import and export, because the user has no home.
+ENV XDG_STATE_HOME=/var/lib/coatcheck/state
 USER 10001:10001
 VOLUME /run/coatcheck /var/lib/coatcheck
 HEALTHCHECK --interval=10s --timeout=3s --start-period=5s CMD ["/usr/local/bin/coatcheck", "ping"]

@@ -30,7 +30,8 @@ COPY docker/php.ini /usr/local/etc/coatcheck/php/coatcheck.ini
 COPY docker/php-fpm.conf /usr/local/etc/coatcheck/php-fpm.conf
 # The leading colon makes PHP scan its default directory first.
 ENV PHP_INI_SCAN_DIR=:/usr/local/etc/coatcheck/php
-USER www-data
+# www-data. Kubernetes can verify runAsNonRoot only for a number.
+USER 33
 EXPOSE 9000
 STOPSIGNAL SIGQUIT
 ENTRYPOINT []

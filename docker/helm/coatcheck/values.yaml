@@ -13,6 +13,11 @@ servers: 3
 # the bootstrap change it only together with `coatcheck cluster set-replicas`.
 replicas: 3
 
+# The daemon's UID, and the group that has access to the volumes, the secret and the socket. Set them
+# to null where the platform assigns them, as OpenShift does.
+runAsUser: 10001
+fsGroup: 10001
+
 # The DNS domain of the Kubernetes cluster.
 clusterDomain: cluster.local
 
@@ -50,9 +55,22 @@ server:
   nodeSelector: {}
   tolerations: []
 
+# A pod that runs one command with a server's settings. Render it with `helm template --show-only
+# templates/offline.yaml`; do not set these in a release.
+offline:
+  # The arguments of coatcheck, such as [restore, "-"].
+  args: []
+  # The number of the stopped server whose volume it uses. With null, it uses a temporary directory.
+  server: null
+
 # A php-fpm Deployment with an agent, to copy into your application's manifests.
 example:
   enabled: false
   # Required if enabled: a php-fpm image with the extension and your application.
   image: ""
   pods: 2
+  # PHP's UID, or null. It should differ from the daemon's, which may read every session.
+  runAsUser: 33
+  # Keeps a pod out of service until its agent has reached the cluster, and while the agent hangs. Turn
+  # it off in the shadow stage of a migration, in which the site does not depend on coatcheck.
+  agentProbes: true

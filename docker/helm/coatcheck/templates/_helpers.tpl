@@ -20,21 +20,25 @@ imagePullSecrets: {{- toYaml . | nindent 2 }}
 {{- end }}
 securityContext:
   runAsNonRoot: true
+  {{- with .Values.fsGroup }}
   # Grants access to the volumes, the secret and the socket.
-  fsGroup: 10001
+  fsGroup: {{ int64 . }}
+  {{- end }}
   fsGroupChangePolicy: OnRootMismatch
   seccompProfile:
     type: RuntimeDefault
 {{- end }}
 
-{{/* The security context of a container. Takes its UID, which is also its GID. */}}
+{{/* The security context of a container. Takes its UID, which is also its GID, or nil. */}}
 {{- define "coatcheck.securityContext" -}}
-runAsUser: {{ . }}
-runAsGroup: {{ . }}
 allowPrivilegeEscalation: false
 readOnlyRootFilesystem: true
 capabilities:
   drop: [ALL]
+{{- with . }}
+runAsUser: {{ int64 . }}
+runAsGroup: {{ int64 . }}
+{{- end }}
 {{- end }}
 
 {{/* The environment that servers and agents share. */}}
@@ -42,6 +46,9 @@ capabilities:
 # A subdirectory, because the volume's root is writable by its group.
 - name: COATCHECK_DATA
   value: /var/lib/coatcheck/data
+# For import and export, because the root file system is read-only.
+- name: XDG_STATE_HOME
+  value: /var/lib/coatcheck/state
 - name: COATCHECK_ADMIN
   value: ":8132"
 - name: COATCHECK_ADMIN_TOKEN_FILE
@@ -69,7 +76,8 @@ capabilities:
 
 {{- define "coatcheck.volumes" -}}
 - name: coatcheck-socket
-  emptyDir: {}
+  # Only this kind has the sticky bit, without which doctor places no probe there.
+  emptyDir: {medium: Memory}
 - name: coatcheck-secret
   secret:
     secretName: {{ .Values.secretName | quote }}

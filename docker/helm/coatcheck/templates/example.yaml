@@ -30,22 +30,30 @@ spec:
           ports:
             - name: coatcheck-admin
               containerPort: 8132
-          # Holds back a new pod, and thus a rollout, until it reaches the cluster. A readiness
-          # probe would instead take every pod out of service during an outage of the cluster.
+          {{- if .Values.example.agentProbes }}
+          # Holds back a new pod, and thus a rollout, until it reaches the cluster. As a readiness
+          # probe, /readyz would take every pod out of service during an outage of the cluster.
           startupProbe:
             httpGet: {path: /readyz, port: 8132}
             periodSeconds: 1
             failureThreshold: 600
+          # Takes the pod out of service while its own agent hangs, whatever the cluster does.
+          readinessProbe:
+            httpGet: {path: /healthz, port: 8132}
+            periodSeconds: 2
+            timeoutSeconds: 2
+            failureThreshold: 3
           livenessProbe:
             httpGet: {path: /healthz, port: 8132}
             periodSeconds: 10
             timeoutSeconds: 5
             failureThreshold: 3
+          {{- end }}
           resources:
             requests:
               cpu: 50m
               memory: 64Mi
-          securityContext: {{- include "coatcheck.securityContext" 10001 | nindent 12 }}
+          securityContext: {{- include "coatcheck.securityContext" .Values.runAsUser | nindent 12 }}
           volumeMounts: {{- include "coatcheck.volumeMounts" . | nindent 12 }}
       containers:
         - name: php-fpm
@@ -61,8 +69,8 @@ spec:
             preStop:
               exec:
                 command: [sleep, "5"]
-          # 33 is www-data. Sessions belong to a UID, so all pods of a site need the same one.
-          securityContext: {{- include "coatcheck.securityContext" 33 | nindent 12 }}
+          # Sessions belong to a UID, so all pods of a site need the same one.
+          securityContext: {{- include "coatcheck.securityContext" .Values.example.runAsUser | nindent 12 }}
           # Never mount the secret here: it gives access to all data of the cluster.
           volumeMounts:
             - name: coatcheck-socket

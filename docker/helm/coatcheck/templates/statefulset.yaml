@@ -23,7 +23,7 @@ spec:
         {{- toYaml . | nindent 8 }}
         {{- end }}
     spec:
-      {{- include "coatcheck.podSettings" . | nindent 6 }}
+      {{- include "coatcheck.serverPodSettings" . | nindent 6 }}
       # Covers the preStop hook, the leadership transfer and the final flush.
       terminationGracePeriodSeconds: {{ add .Values.server.safeToStopWaitSeconds 60 }}
       {{- if .Values.spread.nodes }}
@@ -42,43 +42,10 @@ spec:
           labelSelector:
             matchLabels: {{- $labels | nindent 14 }}
       {{- end }}
-      {{- with .Values.server.priorityClassName }}
-      priorityClassName: {{ quote . }}
-      {{- end }}
-      {{- with .Values.server.nodeSelector }}
-      nodeSelector: {{- toYaml . | nindent 8 }}
-      {{- end }}
-      {{- with .Values.server.tolerations }}
-      tolerations: {{- toYaml . | nindent 8 }}
-      {{- end }}
       containers:
         - name: coatcheck
-          image: {{ .Values.image | quote }}
           args: [serve, --config, /etc/coatcheck/config/coatcheck.toml]
-          env:
-            {{- include "coatcheck.env" . | nindent 12 }}
-            - name: COATCHECK_CLUSTER_ROLE
-              value: server
-            - name: COATCHECK_CLUSTER_REPLICAS
-              value: {{ .Values.replicas | quote }}
-            # Kubernetes copies this label from the node when it schedules the pod.
-            - name: COATCHECK_CLUSTER_ZONE
-              valueFrom:
-                fieldRef:
-                  fieldPath: metadata.labels['topology.kubernetes.io/zone']
-            - name: POD_IP
-              valueFrom:
-                fieldRef:
-                  fieldPath: status.podIP
-            # The brackets are required for IPv6 and allowed for IPv4.
-            - name: COATCHECK_CLUSTER_ADVERTISE
-              value: "[$(POD_IP)]:7946"
-            - name: COATCHECK_CLUSTER_BIND
-              value: 0.0.0.0:7946
-            - name: COATCHECK_CLUSTER_PEER_BIND
-              value: 0.0.0.0:7947
-            - name: COATCHECK_CLUSTER_JOIN
-              value: {{ include "coatcheck.serversHost" . }}:7946
+          {{- include "coatcheck.serverContainer" . | nindent 10 }}
           ports:
             - name: gossip-tcp
               containerPort: 7946
@@ -118,26 +85,8 @@ spec:
                   - safe-to-stop
                   - --wait={{ int .Values.server.safeToStopWaitSeconds }}s
           {{- end }}
-          resources: {{- toYaml .Values.server.resources | nindent 12 }}
-          securityContext: {{- include "coatcheck.securityContext" 10001 | nindent 12 }}
-          volumeMounts:
-            {{- include "coatcheck.volumeMounts" . | nindent 12 }}
-            - name: coatcheck-config
-              mountPath: /etc/coatcheck/config
-              readOnly: true
-      volumes:
-        {{- include "coatcheck.volumes" . | nindent 8 }}
-        - name: coatcheck-config
-          configMap:
-            name: {{ .Release.Name }}
+      volumes: {{- include "coatcheck.serverVolumes" . | nindent 8 }}
   volumeClaimTemplates:
     - metadata:
         name: coatcheck-data
-      spec:
-        accessModes: [ReadWriteOnce]
-        {{- with .Values.server.storage.className }}
-        storageClassName: {{ quote . }}
-        {{- end }}
-        resources:
-          requests:
-            storage: {{ .Values.server.storage.size | quote }}
+      spec: {{- include "coatcheck.claimSpec" . | nindent 8 }}

@@ -1,36 +1,21 @@
 #!/usr/bin/env bash
 # Builds the images and runs the demo from both Compose files. It checks that 20 concurrent requests
 # lose no update on a single node, through the agents of a cluster, and after a server and an agent
-# are killed. It also builds the lines for the official PHP images in docs/guides/docker.md.
+# are killed. From docs/guides/docker.md, it builds the lines for the official PHP images, and runs the restores.
 #
-# Uses the running Docker engine if there is one; GO_IMAGE and PHP_IMAGE override the base images.
-# Otherwise COATCHECK_DOCKER_TEST=1 starts a private engine, which requires root on Debian. Its base
-# images are Debian 13 and, for a second php-fpm image, Debian 12. They come from debootstrap and are
-# cached in ~/.cache/coatcheck/docker. Without either, the script exits with status 77 (skipped).
+# See engine.sh for the choice of an engine. A private one also tests a php-fpm image on Debian 12.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 # shellcheck disable=SC2317 # clean_up is called from a trap
 
 readonly project=coatcheck-test
-readonly cache=${XDG_CACHE_HOME:-$HOME/.cache}/coatcheck/docker
 
-work='' engine_pid='' namespace_pid='' started='' compose_file=''
+# shellcheck source=docker/engine.sh
+source docker/engine.sh
+
+namespace_pid='' started='' compose_file=''
 netns_exec=() # command prefix that enters the engine's network namespace
-build_flags=()
-php_images=() # the php-fpm images to test
-
-log() { printf 'docker test: %s\n' "$1"; }
-
-die() {
-    log "$1" >&2
-    exit 1
-}
-
-skip() {
-    log "skipped: $1"
-    printf '%s\n' "$1" >>"${COATCHECK_TEST_SKIPS:-/dev/null}"
-    exit 77
-}
+php_images=(coatcheck-php-fpm:default)
 
 # The project name isolates the test from other Compose projects.
 compose() {
@@ -56,73 +41,12 @@ stop_stack() {
     started=''
 }
 
-stop_process() {
-    [[ -n $1 ]] || return 0
-    kill "$1" 2>/dev/null || true
-    wait "$1" 2>/dev/null || true
-}
-
-# stop_engine also removes the mounts that dockerd leaves behind.
-stop_engine() {
-    [[ -n $engine_pid ]] || return 0
-    stop_process "$engine_pid"
-    engine_pid=''
-    umount "$work"/exec/netns/* 2>/dev/null || true
-}
-
 clean_up() {
     trap '' INT TERM
     stop_stack
-    stop_engine
+    clean_up_engine
     stop_process "$namespace_pid"
-    [[ -z $work ]] || rm -rf "$work"
-}
-
-# start_engine WRAPPER... -- FLAG... starts dockerd under WRAPPER and waits until it responds.
-start_engine() {
-    local -a wrapper=()
-    while [[ $1 != -- ]]; do
-        wrapper+=("$1")
-        shift
-    done
-    shift
-    rm -f "$work/docker.pid"
-    "${wrapper[@]}" dockerd --data-root "$work/data" --exec-root "$work/exec" --pidfile "$work/docker.pid" \
-        --host "$DOCKER_HOST" --log-level error "$@" >>"$work/dockerd.log" 2>&1 &
-    engine_pid=$!
-    local deadline=$((SECONDS + 60))
-    until docker info >/dev/null 2>&1; do
-        if ! kill -0 "$engine_pid" 2>/dev/null || ((SECONDS >= deadline)); then
-            die "dockerd failed to start: $(tail -n 5 "$work/dockerd.log")"
-        fi
-        sleep 0.2
-    done
-}
-
-# build_go_image adds the host's Go toolchain and CA certificates to the base image.
-build_go_image() {
-    mkdir "$work/go"
-    tar -C "$(go env GOROOT)" --exclude=./test --exclude=./doc -c . >"$work/go/go.tar"
-    cp -L /etc/ssl/certs/ca-certificates.crt "$work/go/"
-    docker build -q -t coatcheck-go -f - "$work/go" <<'DOCKERFILE'
-FROM coatcheck-base:trixie
-ADD go.tar /usr/local/go
-COPY ca-certificates.crt /etc/ssl/certs/
-ENV PATH=/usr/local/go/bin:$PATH GOTOOLCHAIN=local
-DOCKERFILE
-    rm -rf "$work/go"
-}
-
-# build_image TAG FLAG... builds an image with the repository as its context.
-build_image() {
-    log "building $1"
-    docker build "${build_flags[@]}" -t "$@" .
-}
-
-# build_php_image TAG BASE builds a php-fpm image and adds it to those under test.
-build_php_image() {
-    build_image "$1" --build-arg "PHP_IMAGE=$2" -f docker/php-fpm.Dockerfile
-    php_images+=("$1")
+    rm -rf "$backups"
 }
 
 # build_documented_image builds the guide's first Dockerfile. Its base is the build stage of
@@ -140,49 +64,16 @@ DOCKERFILE
     } | build_image coatcheck-php-documented -f -
 }
 
-build_images() {
-    build_image coatcheck --build-arg "GO_IMAGE=$GO_IMAGE" --build-arg "GOPROXY=$(go env GOPROXY)" -f docker/Dockerfile
-    build_image coatcheck-nginx --build-arg "DEBIAN_IMAGE=$PHP_IMAGE" -f docker/nginx.Dockerfile
-    build_php_image coatcheck-php-fpm:default "$PHP_IMAGE"
-    build_documented_image
-}
-
-# use_private_engine builds the images on the host network, then restarts the engine in a private
-# network namespace so that its bridges and firewall rules do not affect the host.
-use_private_engine() {
-    tools/dev/install.sh build docker
-    work=$(mktemp -d "${TMPDIR:-/tmp}/coatcheck-docker.XXXXXX")
-    export DOCKER_HOST=unix://$work/docker.sock
-    start_engine -- --iptables=false --bridge=none
-    local release
-    for release in bookworm trixie; do
-        tools/ci/debootstrap.sh "$release" "$cache/$release"
-        tar -C "$cache/$release" --exclude='*.deb' -c . | docker import - "coatcheck-base:$release"
-    done
-    build_go_image
-    GO_IMAGE=coatcheck-go PHP_IMAGE=coatcheck-base:trixie
-    build_flags=(--network=host)
-    build_php_image coatcheck-php-fpm:bookworm coatcheck-base:bookworm
-    build_images
+# isolate_engine restarts the private engine in a network namespace, so that its bridges and firewall
+# rules do not affect the host.
+isolate_engine() {
     stop_engine
-
     unshare --net sleep infinity &
     namespace_pid=$!
     netns_exec=(nsenter "--net=/proc/$namespace_pid/ns/net")
     until [[ $(readlink "/proc/$namespace_pid/ns/net") != $(readlink /proc/self/ns/net) ]]; do sleep 0.05; done
     "${netns_exec[@]}" ip link set lo up
     start_engine "${netns_exec[@]}" --
-}
-
-use_running_engine() {
-    GO_IMAGE=${GO_IMAGE:-$(sed -n 's/^ARG GO_IMAGE=//p' docker/Dockerfile)}
-    PHP_IMAGE=${PHP_IMAGE:-$(sed -n 's/^ARG PHP_IMAGE=//p' docker/php-fpm.Dockerfile)}
-    local image
-    for image in "$GO_IMAGE" "$PHP_IMAGE"; do
-        docker image inspect "$image" >/dev/null 2>&1 || docker pull -q "$image" ||
-            skip "cannot pull $image; set GO_IMAGE and PHP_IMAGE to use other base images"
-    done
-    build_images
 }
 
 # check_demo waits until the demo responds, then checks that 20 concurrent requests lose no update.
@@ -215,6 +106,40 @@ check_licenses() (
     tests/dist/check-licenses.sh "$directory/coatcheck" "$directory/copyright"
 )
 
+# run_guide NUMBER runs that shell block of docs/guides/docker.md, with its files in $backups.
+run_guide() (
+    block=$(awk -v wanted="$1" '/^```/ { inside = $0 == "```sh" && ++count == wanted; next } inside' docs/guides/docker.md)
+    compose_file=$PWD/$compose_file
+    export COMPOSE_PROJECT_NAME=$project
+    cd "$backups"
+    eval "${block//docker compose/compose}"
+)
+
+# expect_count COUNT increments the counter in one visitor's session.
+expect_count() {
+    local response
+    response=$("${netns_exec[@]}" curl -fsS --retry 60 --retry-delay 1 -X POST \
+        -b "$backups/cookies" -c "$backups/cookies" http://127.0.0.1:8131/count.php)
+    [[ $response == *"\"count\":$1,"* ]] || die "$compose_file: expected the count $1, got: $response"
+}
+
+# check_restore BACKUP-BLOCK RESTORE-BLOCK follows the guide with a truncated and a complete backup.
+check_restore() {
+    local output
+    rm -f "$backups"/*
+    expect_count 1
+    run_guide "$1"
+    expect_count 2
+    cp "$backups/backup.tar" "$backups/complete.tar"
+    truncate --size=600 "$backups/backup.tar"
+    ! run_guide "$2" || die "$compose_file: a truncated backup was accepted"
+    expect_count 3
+    mv "$backups/complete.tar" "$backups/backup.tar"
+    output=$(run_guide "$2")
+    [[ $output == *HANDLE* ]] || die "$compose_file: the restore did not list the sessions: $output"
+    expect_count 2
+}
+
 # check_single_node IMAGE runs the demo with the given php-fpm image.
 check_single_node() {
     log "testing $1"
@@ -225,6 +150,8 @@ check_single_node() {
         die 'the daemon is running, but Docker does not report it as healthy'
     check_documented_image
     check_licenses
+    compose exec -T coatcheck coatcheck import --once --force --user 33 /tmp # needs a writable state directory
+    check_restore 1 2
     stop_stack
 }
 
@@ -253,6 +180,8 @@ check_cluster() {
     local pools
     pools=$(compose logs nginx | grep -o 'served by [0-9.]*:9000' | sort -u | wc -l)
     ((pools == 3)) || die "nginx used $pools pools, expected 3"
+    check_restore 3 4
+    wait_for_nodes server-1 server-2 server-3 agent-1 agent-2 agent-3
     log 'killing a server, and an agent with its pool'
     compose kill server-3 agent-3 php-fpm-3
     wait_for_nodes agent-1 agent-2
@@ -260,16 +189,18 @@ check_cluster() {
     stop_stack
 }
 
+backups=$(mktemp -d)
 trap clean_up EXIT
 trap 'exit 130' INT TERM
-if command -v docker >/dev/null && docker info >/dev/null 2>&1; then
-    use_running_engine
-elif [[ ${COATCHECK_DOCKER_TEST:-} != 1 ]]; then
-    skip 'no Docker engine is running; "make test SUITE=docker" starts a private one (root on Debian)'
-elif ((EUID != 0)); then
-    die 'starting a Docker engine needs root'
-else
-    use_private_engine
+select_engine
+build_product_images
+build_image coatcheck-nginx --build-arg "DEBIAN_IMAGE=$PHP_IMAGE" -f docker/nginx.Dockerfile
+build_documented_image
+if [[ -n $engine_pid ]]; then
+    import_base_image bookworm
+    build_image coatcheck-php-fpm:bookworm --build-arg PHP_IMAGE=coatcheck-base:bookworm -f docker/php-fpm.Dockerfile
+    php_images+=(coatcheck-php-fpm:bookworm)
+    isolate_engine
 fi
 for image in "${php_images[@]}"; do
     check_single_node "$image"

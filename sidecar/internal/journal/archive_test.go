@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"crypto/rand"
 	"errors"
+	"slices"
 	"strconv"
 	"testing"
 
@@ -26,8 +27,9 @@ func TestArchive_RestoresOnlyIfComplete(t *testing.T) {
 	}
 	s.Apply(setCommand("last", "plaintext"))
 
-	check.Must(t, archive.tar.Flush()) // to a tar reader, the archive now looks complete
-	report, err := Restore(t.TempDir(), bytes.NewReader(backup.Bytes()), keys)
+	check.Must(t, archive.tar.Flush())
+	endMarker := make([]byte, 1024) // makes the archive look complete to a tar reader
+	report, err := Restore(t.TempDir(), bytes.NewReader(slices.Concat(backup.Bytes(), endMarker)), keys)
 	if err != nil || report.Corruption == nil || !errors.Is(report.Corruption, errMissingSegment) {
 		t.Errorf("Restore() of the first segment = %v, corruption: %v", err, report.Corruption)
 	}
@@ -41,4 +43,20 @@ func TestArchive_RestoresOnlyIfComplete(t *testing.T) {
 	mustRestore(t, cfg.Dir, &backup, keys)
 	assertRecovered(t, cfg, "first", "plaintext")
 	assertRecovered(t, cfg, "last", "plaintext")
+}
+
+func TestRestore_RejectsTruncatedBackup(t *testing.T) {
+	s := store.New(store.Limits{})
+	s.Apply(setCommand("k", "v"))
+	backup := mustBackup(t, s, nil).Bytes()
+	dir := t.TempDir()
+	const tarBlockSize = 512
+	for block := 0; block < len(backup); block += tarBlockSize {
+		for _, size := range []int{block, block + 1, block + tarBlockSize - 1} {
+			report, err := Restore(dir, bytes.NewReader(backup[:size]), nil)
+			if isAccepted := err == nil && report.Corruption == nil; isAccepted || HasStagedBackup(dir) {
+				t.Fatalf("Restore accepted %d of %d bytes", size, len(backup))
+			}
+		}
+	}
 }

@@ -165,12 +165,15 @@ func (d directory) unpackBackup(r io.Reader) error {
 		return err
 	}
 	defer staging.Close()
-	t := tar.NewReader(r)
+	t := tar.NewReader(truncationDetector{reader: r})
 	files := 0
 	for {
 		h, err := t.Next()
 		if errors.Is(err, io.EOF) && files > 0 {
 			return staging.sync()
+		}
+		if errors.Is(err, errTruncatedBackup) {
+			return err
 		}
 		if err != nil || h.Typeflag != tar.TypeReg || !isJournalFile(h.Name) {
 			return fmt.Errorf("not a coatcheck backup: %w", errors.Join(err, errNotJournal))
@@ -180,6 +183,20 @@ func (d directory) unpackBackup(r io.Reader) error {
 		}
 		files++
 	}
+}
+
+var errTruncatedBackup = errors.New("the backup is empty or truncated, so it was not restored; copy it again, or use another backup")
+
+// truncationDetector reports the end of its input as an error. A tar.Reader stops at the
+// end-of-archive marker, but would also accept an archive without one.
+type truncationDetector struct{ reader io.Reader }
+
+func (d truncationDetector) Read(p []byte) (int, error) {
+	n, err := d.reader.Read(p)
+	if errors.Is(err, io.EOF) {
+		return n, errTruncatedBackup
+	}
+	return n, err
 }
 
 var errNotJournal = errors.New("expected a tar archive of journal files")

@@ -123,7 +123,7 @@ restart. All writes since the backup are lost, so consider taking another backup
 first.
 
 If you do not use systemd, or --data is not the service's directory, restart the
-daemon manually.
+daemon manually. A missing data directory is created, unless you are root.
 
 To restore a cluster, stop all servers and empty their data directories. Restore
 on one of them, start all, and run "coatcheck cluster bootstrap".`,
@@ -147,9 +147,27 @@ on one of them, start all, and run "coatcheck cluster bootstrap".`,
 	return cmd
 }
 
+// ensureDataDir creates dir if it is missing. Root cannot know which user has to own it.
+func ensureDataDir(dir string) error {
+	if _, err := os.Stat(dir); !errors.Is(err, os.ErrNotExist) {
+		return nil // the restore reports any other error
+	}
+	if os.Geteuid() == 0 {
+		return fmt.Errorf("the data directory %s does not exist; check --data, then run this command as the daemon's user, "+
+			"or create the directory with that owner and mode 0700", dir)
+	}
+	if err := journal.MakeDir(dir); err != nil {
+		return fmt.Errorf("create the data directory: %w", err)
+	}
+	return nil
+}
+
 func (f *journalOptions) restore(cmd *cobra.Command, in io.Reader, dir string) error {
 	keys, err := f.loadKeys()
 	if err != nil {
+		return wrapFailure(err)
+	}
+	if err := ensureDataDir(dir); err != nil {
 		return wrapFailure(err)
 	}
 	report, err := journal.Restore(dir, in, keys)

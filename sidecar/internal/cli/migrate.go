@@ -19,10 +19,13 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/coatcheck/coatcheck/sidecar/client"
 	"github.com/coatcheck/coatcheck/sidecar/internal/clock"
 	"github.com/coatcheck/coatcheck/sidecar/internal/config"
 	"github.com/coatcheck/coatcheck/sidecar/internal/migrate"
+	"github.com/coatcheck/coatcheck/sidecar/internal/status"
 	"github.com/coatcheck/coatcheck/sidecar/internal/store"
+	"github.com/coatcheck/coatcheck/sidecar/internal/wire"
 )
 
 // migrationOptions holds the flags shared by import and export.
@@ -185,6 +188,9 @@ func (i *importer) run(ctx context.Context, cmd *cobra.Command, args []string) e
 		return err
 	}
 	defer job.To.Close()
+	if err := i.checkUser(ctx, job.To); err != nil {
+		return err
+	}
 	i.php.MaxSessionBytes = job.To.MaxFrame()
 	for _, address := range addresses {
 		source, err := migrate.Open(address, i.php)
@@ -200,6 +206,21 @@ func (i *importer) run(ctx context.Context, cmd *cobra.Command, args []string) e
 		}
 	}
 	return wrapFailure(i.runPasses(ctx, cmd.OutOrStdout(), &job))
+}
+
+// checkUser refuses an owner whose sessions PHP could not open. Only the daemon knows the aliases.
+func (i *importer) checkUser(ctx context.Context, daemon *client.Client) error {
+	ctx, cancel := context.WithTimeout(ctx, i.timeout)
+	defer cancel()
+	var report status.Report
+	if err := daemon.CallInto(ctx, wire.ServerStatus.String(), nil, &report); err != nil {
+		return wrapCallError(err)
+	}
+	if report.IsUserUnknown {
+		return wrapFailure(fmt.Errorf("user %q is neither an account nor an owner in session.user_aliases; "+
+			"pass the UID that runs PHP, such as --user 33, so that PHP can open the sessions", i.user))
+	}
+	return nil
 }
 
 func (i *importer) runPasses(ctx context.Context, out io.Writer, job *migrate.Import) error {

@@ -59,10 +59,19 @@ func Open(address string, php PHP) (Store, error) {
 	return nil, fmt.Errorf("%s://: %w", u.Scheme, errUnsupportedAddress)
 }
 
+// lookUpUser returns the account that --user names.
+func lookUpUser(name string) (account.Account, error) {
+	found, err := account.Lookup(name)
+	if err != nil {
+		return account.Account{}, fmt.Errorf("%w; pass the UID that runs PHP, such as --user 33", err)
+	}
+	return found, nil
+}
+
 // newDialerAs returns a dialer with the privileges of a site's user, who may be able to replace its
 // Unix socket with a link to that of another site.
 func newDialerAs(user string) (func(ctx context.Context, network, address string) (net.Conn, error), error) {
-	owner, err := account.Lookup(user)
+	owner, err := lookUpUser(user)
 	if err != nil {
 		return nil, err
 	}
@@ -204,7 +213,7 @@ func openFiles(path string, php PHP) (Store, error) {
 		return nil, fmt.Errorf("%s is not a directory; %w", dir, errUnsupportedAddress)
 	}
 	depth, _ := strconv.Atoi(path[:max(0, strings.IndexByte(path, ';'))])
-	owner, err := account.Lookup(php.User)
+	owner, err := lookUpUser(php.User)
 	if err != nil {
 		return nil, err
 	}

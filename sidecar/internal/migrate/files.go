@@ -215,6 +215,10 @@ func (f *fileStore) redactError(action, id string, err error) error {
 	if pathErr, ok := errors.AsType[*fs.PathError](err); ok {
 		err = os.NewSyscallError(pathErr.Op, pathErr.Err)
 	}
+	isOtherUser := os.Geteuid() != 0 && os.Geteuid() != f.owner.UID
+	if isOtherUser && errors.Is(err, fs.ErrPermission) {
+		err = fmt.Errorf("%w; run the command as root to access the files of user %s", err, f.owner.Name)
+	}
 	return fmt.Errorf("%s session %s in %s: %w", action, command.HandleOf(id), f.dir, err)
 }
 

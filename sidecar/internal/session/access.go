@@ -5,7 +5,9 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"maps"
 	"os/user"
+	"slices"
 	"strconv"
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
@@ -25,8 +27,9 @@ type Credentials struct {
 
 // Access determines which sessions a client can reach.
 type Access struct {
-	caller     command.Caller // for the sessions that the client addresses by ID
-	listedUser string         // owns the sessions that it lists and ends; empty means every user
+	caller        command.Caller // for the sessions that the client addresses by ID
+	listedUser    string         // owns the sessions that it lists and ends; empty means every user
+	isUserUnknown bool
 }
 
 // Authorize returns a client's access. A privileged client that does not act as another user can
@@ -51,8 +54,15 @@ func Authorize(client Credentials, aliases map[string]string) (Access, error) {
 	if requested != owner && !client.IsPrivileged {
 		return Access{}, ErrNotPrivileged
 	}
-	return Access{caller: command.Caller{User: requested}, listedUser: requested}, nil
+	// "*" can map even the target of another alias to a different owner.
+	isAliasTarget := requested == client.ActAs && slices.Contains(slices.Collect(maps.Values(aliases)), requested)
+	isUserKnown := isUID(client.ActAs) || isAliasTarget || hasAccount(client.ActAs)
+	return Access{caller: command.Caller{User: requested}, listedUser: requested, isUserUnknown: !isUserKnown}, nil
 }
+
+// IsUserUnknown reports whether the client acts under a name that is neither an account nor the target
+// of an alias. That is permitted, because another node or an earlier configuration may know the name.
+func (a Access) IsUserUnknown() bool { return a.isUserUnknown }
 
 // Caller returns the identity for commands on one session.
 func (a Access) Caller() command.Caller { return a.caller }
@@ -73,7 +83,7 @@ func (a Access) Openable() command.SessionFilter {
 // An account that does not exist on this host is used verbatim.
 func resolveOwner(account string, aliases map[string]string) (string, error) {
 	lookup := user.Lookup
-	if _, err := strconv.ParseUint(account, 10, 32); err == nil {
+	if isUID(account) {
 		lookup = user.LookupId
 	}
 	found, err := lookup(account)
@@ -84,6 +94,16 @@ func resolveOwner(account string, aliases map[string]string) (string, error) {
 		return "", fmt.Errorf("look up user %s: %w", account, err)
 	}
 	return cmp.Or(aliases[found.Username], aliases[found.Uid], aliases["*"], found.Username), nil
+}
+
+func isUID(account string) bool {
+	_, err := strconv.ParseUint(account, 10, 32)
+	return err == nil
+}
+
+func hasAccount(name string) bool {
+	_, err := user.Lookup(name)
+	return err == nil
 }
 
 func isUnknownUser(err error) bool {

@@ -39,6 +39,9 @@ type Report struct {
 	Scope string `json:"scope,omitempty"`
 	// SessionUser owns the sessions of the client that requested the report.
 	SessionUser string `json:"session_user,omitempty"`
+	// IsUserUnknown means that the client acts under a name that is neither an account nor the target
+	// of an alias.
+	IsUserUnknown bool `json:"user_unknown,omitempty"`
 
 	Usage
 

@@ -121,10 +121,11 @@ func serverStatus(c *conn, req wire.StatusRequest) (wire.StatusResponse, error) 
 		query.Tenant = ""
 		query.Details = true
 	}
-	sessionUser := c.sessions.Caller().User
+	access := c.sessions
 	respond := func(ctx context.Context) (wire.StatusResponse, error) {
 		report := c.s.cfg.Status(ctx, query)
-		report.SessionUser = sessionUser
+		report.SessionUser = access.Caller().User
+		report.IsUserUnknown = access.IsUserUnknown()
 		return wire.StatusResponse(report), nil
 	}
 	if c.s.cfg.StatusMayBlock || req.Members || req.Details || req.Contention || req.Capacity {

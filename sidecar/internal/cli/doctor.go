@@ -21,7 +21,7 @@ func newDoctor() *cobra.Command {
 		Use:   "doctor",
 		Short: "Check the installation and suggest fixes",
 		Long: `Check the daemon, the cluster and the PHP clients that have connected, and print a
-fix for each problem. Run it as root.
+fix for each problem. Run it as root, or in the daemon's container.
 
 Each php-fpm pool that --pool names also runs a temporary script, which reports
 its effective settings and connects to the daemon as the pool's user. No session

@@ -21,9 +21,11 @@ import (
 
 const (
 	fixRunAsRoot   = "Run coatcheck doctor as root."
-	fixStartDaemon = "Run `systemctl start coatcheck`, and look for errors in `journalctl -u coatcheck`."
+	fixStartDaemon = "Run `systemctl start coatcheck` or start the daemon's container, and look for errors in its log."
 	fixVersions    = "Install the same release of coatcheck and php-coatcheck, then restart coatcheck and php-fpm in that order."
 	fixDaemonFirst = "Fix the daemon first, then run coatcheck doctor again."
+
+	reloadDaemon = "run `systemctl reload coatcheck` or restart the daemon's container"
 )
 
 // daemon holds the daemon's reports. Each is valid if its error is nil. They are requested
@@ -124,7 +126,7 @@ func (d *daemon) uptime() time.Duration {
 
 func (d *daemon) checkReadiness(c check) {
 	if reason := d.detailed.Details.NotReadyReason; reason != "" {
-		c.fail("Apply the fixes for disk and cluster. If there are none, read `journalctl -u coatcheck`.", "not ready: %s", reason)
+		c.fail("Apply the fixes for disk and cluster. If there are none, read the daemon's log.", "not ready: %s", reason)
 		return
 	}
 	c.pass("ready, up for %s", d.uptime())
@@ -161,7 +163,7 @@ func (d *daemon) checkMemory(c check) {
 }
 
 func (d *daemon) checkMemoryLimit(c check, setting string, m *status.Contents) {
-	where := "in coatcheck.toml, and run `systemctl reload coatcheck`"
+	where := "in coatcheck.toml, and " + reloadDaemon
 	if d.role() != "" {
 		where += " on one server at a time"
 	}
@@ -207,7 +209,7 @@ func (d *daemon) checkDisk(c check) {
 		c.pass("an agent stores no data")
 		return
 	case disk == nil:
-		c.warn("Set data = \"/var/lib/coatcheck\" in coatcheck.toml, and run `systemctl reload coatcheck`.",
+		c.warn("Set data = \"/var/lib/coatcheck\" in coatcheck.toml, and "+reloadDaemon+".",
 			"there is no data directory, so every restart loses all sessions")
 		return
 	case disk.Error != "":
@@ -268,7 +270,8 @@ func (d *daemon) checkClients(r *Report, options Options) {
 		clients = d.detailed.Details.Clients
 	}
 	if len(clients) == 0 && len(options.Pools) == 0 {
-		r.begin("pools", "php-fpm").skip("Run coatcheck doctor as root with --pool ADDRESS=USER, such as --pool unix:/run/php/php-fpm.sock=www-data.",
+		r.begin("pools", "php-fpm").skip("Run coatcheck doctor as root with --pool ADDRESS=USER, such as --pool unix:/run/php/php-fpm.sock=www-data. "+
+			"In the daemon's container, run it as the default user and pass a UID, such as --pool 127.0.0.1:9000=33.",
 			"no PHP client is known to have connected, and no pool was named")
 	}
 	slices.SortFunc(clients, func(a, b status.Client) int {

@@ -26,7 +26,7 @@ func checkPools(ctx context.Context, r *Report, options Options, sockets []strin
 	for _, address := range slices.Sorted(maps.Keys(options.Pools)) {
 		owner, err := account.Lookup(options.Pools[address])
 		if err != nil {
-			r.begin("probe", "pool "+address).skip("Pass the user from the pool's configuration.", "%v", err)
+			r.begin("probe", "pool "+address).skip("Pass the user from the pool's configuration, or its UID if the pool runs in another container.", "%v", err)
 			continue
 		}
 		p := &pool{address: address, user: owner, daemonSockets: sockets}
@@ -55,7 +55,8 @@ func (p *pool) check(r *Report, options Options, namespaces map[namespace][]*poo
 	switch {
 	case errors.Is(p.err, errProbeRejected):
 		begin("probe").skip(fmt.Sprintf("Pass --probe-dir %s=DIRECTORY, with a directory that the pool's user can write to and no other site controls, and that "+
-			"the pool sees despite open_basedir, chroot and PrivateTmp=. Otherwise, its error log has the reason.", p.address), unchecked, p.err)
+			"the pool sees despite open_basedir, chroot and PrivateTmp=. In the daemon's container, it must be a volume that the pool mounts "+
+			"at the same path, and that only the daemon can write to or that has the sticky bit. Otherwise, the pool's error log has the reason.", p.address), unchecked, p.err)
 		return
 	case errors.Is(p.err, fs.ErrPermission):
 		begin("probe").skip(fmt.Sprintf("Run coatcheck doctor as root, and let the pool's user connect: set listen.owner = %s in the pool's configuration, "+
@@ -165,9 +166,9 @@ func (p *pool) checkSocket(c check, options Options) {
 	_, isDaemonError := errors.AsType[*wire.Error](err)
 	switch {
 	case isRefusal(err):
-		c.record(p.connectionSeverity(), "Add the pool's user to the tenant's allowed_uids in coatcheck.toml, and run `systemctl reload coatcheck`.", "%s: %v", socket, err)
+		c.record(p.connectionSeverity(), "Add the pool's user to the tenant's allowed_uids in coatcheck.toml, and "+reloadDaemon+".", "%s: %v", socket, err)
 	case isDaemonError:
-		c.record(p.connectionSeverity(), "Raise the limit that the message names, or read `journalctl -u coatcheck`.", "%s: %v", socket, err)
+		c.record(p.connectionSeverity(), "Raise the limit that the message names, or read the daemon's log.", "%s: %v", socket, err)
 	case err != nil:
 		c.record(p.connectionSeverity(), fix, "%s is not a coatcheck socket, or its daemon hangs: %v", socket, err)
 	case s.Exception != "" && !s.hasInvalidSavePath():

@@ -2,7 +2,6 @@ package doctor
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"crypto/rand"
 	_ "embed"
@@ -100,7 +99,7 @@ func statusFrames() string {
 // may be able to point the address at any socket, and who chooses part of the second request.
 func (p *pool) probe(ctx context.Context, options Options) error {
 	// Whoever could replace the script could run code in the pool.
-	parent, err := fsutil.ResolveTrusted(cmp.Or(options.ProbeDirs[p.address], "/tmp"))
+	parent, err := fsutil.ResolveTrusted(p.selectProbeDir(options))
 	if err != nil {
 		return fmt.Errorf("%w: %w", errProbeRejected, err)
 	}
@@ -119,6 +118,18 @@ func (p *pool) probe(ctx context.Context, options Options) error {
 	}
 	p.daemon, err = s.connect(ctx, p.settings.resolveSocket(options.Socket))
 	return err
+}
+
+// selectProbeDir returns the directory for the probe. The daemon's image has no /tmp, and shares only
+// the socket's directory with PHP.
+func (p *pool) selectProbeDir(options Options) string {
+	if dir := options.ProbeDirs[p.address]; dir != "" {
+		return dir
+	}
+	if _, err := os.Stat("/tmp"); errors.Is(err, os.ErrNotExist) {
+		return filepath.Dir(options.Socket)
+	}
+	return "/tmp"
 }
 
 // installProbe writes the probe's files to a new directory in outer, readable regardless of the

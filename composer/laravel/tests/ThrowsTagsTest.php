@@ -18,7 +18,7 @@ final class ThrowsTagsTest extends TestCase
         'CoatcheckLock' => ['__construct', 'redactName'],
         'CoatcheckServiceProvider' => ['register', 'boot'],
         'CoatcheckSessionHandler' => [
-            '__construct', 'open', 'close', 'create_sid', 'prefix', 'lockingMode', 'lastError', 'removeStaleCookies', 'gc',
+            '__construct', 'fromStore', 'open', 'close', 'create_sid', 'prefix', 'lockingMode', 'lastError', 'removeStaleCookies', 'findSession', 'gc',
             'setExists', 'endRequest', '__destruct',
         ],
         'CoatcheckStore' => [
@@ -31,6 +31,7 @@ final class ThrowsTagsTest extends TestCase
         'CreatesLimiters' => ['funnel', 'throttle'],
         'CurrentRequest' => ['__construct', 'isAbsent', 'identity', 'isRouted', 'isReadOnly', 'usesMergeMode', 'isOtherVisitor', 'session'],
         'DefaultPrefix' => ['derive'],
+        'DualWriteSessionHandler' => ['coatcheckHandler', 'setExists'],
         'FlushesLocks' => ['hasSeparateLockStore'],
         'HandlerRegistry' => ['__construct', 'selectHandler', 'endRequest'],
         'Labeler' => ['__construct', 'formatId', 'keyPath', 'find'],

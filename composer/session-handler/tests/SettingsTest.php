@@ -56,7 +56,7 @@ final class SettingsTest extends TestCase
             foreach ([[], ['lock_failure' => 'readonly', 'timeout_ms' => 3000]] as $options) {
                 $settings = new Coatcheck\Session\Settings($options);
                 $connection = new Coatcheck\Client\ConnectOptions($settings->socket, $settings->connection);
-                echo implode(' ', get_object_vars($settings->session)), " $connection->connectTimeoutSeconds $connection->timeoutSeconds\n";
+                echo implode(' ', get_object_vars($settings->session)), " $connection->connectTimeoutSeconds $settings->timeoutMs\n";
             }
             PHP;
         $ini = [
@@ -66,7 +66,7 @@ final class SettingsTest extends TestCase
         ] + (extension_loaded('coatcheck') ? Ini::extension('/a.sock') : []);
         $command = [PHP_BINARY, ...Ini::options($ini), '-r', $code, __DIR__ . '/autoload.php'];
         self::assertSame(
-            "shop off 7 8 fail seen user 0.25 2\nshop off 7 8 readonly seen user 0.25 3\n",
+            "shop off 7 8 fail seen user 0.25 2000\nshop off 7 8 readonly seen user 0.25 3000\n",
             shell_exec(implode(' ', array_map(escapeshellarg(...), $command))),
         );
     }

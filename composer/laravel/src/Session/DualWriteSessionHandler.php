@@ -36,6 +36,7 @@ final class DualWriteSessionHandler extends DualWriteHandler implements Existenc
         return $this->coatcheck;
     }
 
+    /** @throws \Exception if the primary's handler does */
     public function write(#[\SensitiveParameter] ?string $id, #[\SensitiveParameter] string $data): bool
     {
         if ($this->old instanceof DatabaseSessionHandler) {
@@ -56,7 +57,11 @@ final class DualWriteSessionHandler extends DualWriteHandler implements Existenc
         return $this;
     }
 
-    /** @param array<mixed> $arguments */
+    /**
+     * @param array<mixed> $arguments
+     *
+     * @throws \Error if neither handler has the method
+     */
     public function __call(string $method, array $arguments): mixed
     {
         $handler = is_callable([$this->coatcheck, $method]) ? $this->coatcheck : $this->old;

@@ -44,6 +44,7 @@ final class DualWriteSessionHandler extends AbstractSessionHandler
         return new self(new DualWriteHandler($stage, $old, $coatcheck, isSavePathAddress: true));
     }
 
+    /** @throws \Exception if the primary's handler does */
     public function open($savePath, $sessionName): bool
     {
         return $this->handler->open($savePath, $sessionName);
@@ -54,26 +55,31 @@ final class DualWriteSessionHandler extends AbstractSessionHandler
         return $this->handler->validateId($sessionId);
     }
 
+    /** @throws \Exception if the primary's handler does */
     public function write(#[\SensitiveParameter] $sessionId, $data): bool
     {
         return $this->doWrite($sessionId, $data);
     }
 
+    /** @throws \Exception if the primary's handler does */
     public function updateTimestamp(#[\SensitiveParameter] $sessionId, $data): bool
     {
         return $this->handler->updateTimestamp($sessionId, $data);
     }
 
+    /** @throws \Exception if the primary's handler does */
     public function destroy(#[\SensitiveParameter] $sessionId): bool
     {
         return $this->doDestroy($sessionId);
     }
 
+    /** @throws \Exception if the primary's handler does */
     public function close(): bool
     {
         return $this->handler->close();
     }
 
+    /** @throws \Exception if the primary's handler does */
     public function gc($maxlifetime): int|false
     {
         return $this->handler->gc($maxlifetime);

@@ -362,6 +362,7 @@ final class CoatcheckBundleTest extends TestCase
                 'prefix' => null, 'ttl' => null, 'locking' => null, 'lock_lease' => null, 'lock_wait' => null,
                 'lock_failure' => null, 'label_key' => null, 'merge_keys' => [], 'firewall_contexts' => null,
             ],
+            'migration' => ['stage' => null, 'timeout_ms' => null],
         ];
         $processor = new Processor();
 

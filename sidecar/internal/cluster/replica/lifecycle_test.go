@@ -175,3 +175,19 @@ func deliverWriteToRemovedVoter(sim *simulation, leader *group, outgoing []uint6
 	message.Entries = []*pb.Entry{{Index: new(commit + 1), Term: new(leader.term)}}
 	removed.engine.post(func() { removed.step(leader.engine.id, envelope{Message: message}) })
 }
+
+// A lost server returns beside its successor, and is stopped when it has just become a learner. The
+// successor is then elected, so no other server can find out that the learner is gone.
+func TestReplica_RemovesLearnerOnLeadersServer(t *testing.T) {
+	sim := newPopulatedSimulation(t, 1, 3)
+	sim.advance(10_000)
+	successor, _ := sim.leaderOf(0)
+	g := &successor.engine.groups[0]
+	if g.placedServers()[0] != successor.id {
+		t.Fatal("the leader is not the preferred one, and would transfer its leadership")
+	}
+	old := membership.ReplicaID(successor.id, g.replicaID+1)
+	successor.engine.post(func() { g.proposeConfChange(newConfChange(pb.ConfChangeAddLearnerNode, old)) })
+	sim.advanceUntil("the old replica is a learner", func() bool { return slices.Contains(g.log.conf.GetLearners(), old) })
+	sim.awaitConvergence()
+}

@@ -60,6 +60,9 @@ func (node *simNode) isCongested(to uint64) bool {
 }
 
 func (node *simNode) sendPacket(to uint64, stream int, packet []byte) {
+	if to == node.id {
+		return // the transport has no connection to the local node
+	}
 	node.sim.packets++
 	if other := node.sim.nodeByID(to); other != nil {
 		node.transmitInStream(other, stream, len(packet), func() { other.engine.Receive(node.id, packet) })

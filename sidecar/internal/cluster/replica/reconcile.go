@@ -59,7 +59,10 @@ func (g *group) reconcileReplicas() {
 		}
 	}
 	for _, id := range conf.GetLearners() {
-		if !slices.Contains(g.placedServers(), membership.ServerOf(id)) {
+		server := membership.ServerOf(id)
+		// A learner under the leader's name belongs to another host, which the leader can never reach.
+		isObsolete := server == g.engine.id || !slices.Contains(g.placedServers(), server)
+		if isObsolete {
 			changes = append(changes, newConfChange(pb.ConfChangeRemoveNode, id))
 		}
 	}

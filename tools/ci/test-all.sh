@@ -44,7 +44,7 @@ deb            daemon extension packages packaging
 release        daemon extension packages packaging
 browser        daemon extension packaging
 apps           daemon extension packages
-kubernetes     daemon packaging
+kubernetes     daemon extension packages packaging
 full           daemon extension packages packaging
 agents         daemon extension packages
 portable       daemon extension packages

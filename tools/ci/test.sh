@@ -40,7 +40,7 @@ arm64          arm64            the arm64 daemon and extension under emulation (
 fresh          -                the README on minimal Debian 12 and 13 systems (needs root; 45 minutes)
 deb            -                the packages and the operator guides in a booted Debian (needs root; 5 minutes)
 release        test,release     the release artifacts, and the framework guides with Composer (needs root)
-kubernetes     kubernetes       the Helm chart (needs root)
+kubernetes     kubernetes       the Helm chart and its guide in real pods (needs root; 10 minutes, and the images)
 docker         -                the images and both Compose files (needs root)
 fuzz           test             all fuzz targets, with generated inputs
 chaos          test             power failures, 200 crashes, 5,000 PHP faults, full-size floods and 5 million bots (needs root)
@@ -164,7 +164,7 @@ run_agents() {
     tests/compat/packages/run.sh laravel symfony wordpress
 }
 run_apps() { CI=1 go_test -tags realapps -count=1 -v ./tests/compat/realapps; }
-run_kubernetes() { CI=1 go_test -tags kubernetes -count=1 -v ./tests/dist/kubernetes; }
+run_kubernetes() { COATCHECK_TEST_DAEMON=$PWD/bin/coatcheck go_test -tags kubernetes -timeout 1h -count=1 -v ./tests/dist/kubernetes; }
 run_matrix() {
     local -a parts
     read -ra parts <<<"${ONLY:-}"

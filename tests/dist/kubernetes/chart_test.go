@@ -57,9 +57,26 @@ func TestChart_DerivesBudgetFromReplicas(t *testing.T) {
 	}
 }
 
+func TestChart_SetsOrOmitsIDs(t *testing.T) {
+	const allPods = "example.enabled=true,offline.args={restore,-},"
+	for values, want := range map[string][]string{
+		"runAsUser=null,fsGroup=null,example.runAsUser=null": nil,
+		"runAsUser=1000680000,fsGroup=7,example.runAsUser=82": {
+			"fsGroup: 7", "runAsGroup: 1000680000", "runAsGroup: 82", "runAsUser: 1000680000", "runAsUser: 82",
+		},
+	} {
+		manifests := mustRun(t, renderChart("1.35.0", allPods+values))
+		ids := regexp.MustCompile(`(runAsUser|runAsGroup|fsGroup):.*`).FindAllString(manifests, -1)
+		slices.Sort(ids)
+		if got := slices.Compact(ids); !slices.Equal(got, want) {
+			t.Errorf("%s: got %q, want %q", values, got, want)
+		}
+	}
+}
+
 // TestRelease_IsAcceptedAndScheduled is a single scenario, because a control plane is slow to start.
 func TestRelease_IsAcceptedAndScheduled(t *testing.T) {
-	c := startControlPlane(t)
+	c := startControlPlane(t, "statefulset,deployment,replicaset,persistentvolume-binder")
 	// Without the zone constraint, the scheduler would use zone a more than once.
 	for i, zone := range []string{"a", "a", "a", "a", "b", "c"} {
 		c.addNode(fmt.Sprint("node-", i), zone)
@@ -92,11 +109,14 @@ func (c *controlPlane) validateManifests() {
 	const query = "?dryRun=All&fieldValidation=Strict"
 	paths := map[string]string{
 		"ConfigMap": corePath + "/configmaps", "Service": corePath + "/services",
+		"Pod": corePath + "/pods", "PersistentVolumeClaim": corePath + "/persistentvolumeclaims",
 		"StatefulSet": appsPath + "/statefulsets", "Deployment": appsPath + "/deployments",
 		"PodDisruptionBudget": "/apis/policy/v1/namespaces/" + namespace + "/poddisruptionbudgets",
 	}
 	for _, values := range []string{
-		"servers=1,replicas=1,spread.nodes=false,spread.zones=false",
+		"servers=1,replicas=1,spread.nodes=false,spread.zones=false,offline.args={restore,-}",
+		"runAsUser=null,fsGroup=null,example.enabled=true,example.runAsUser=null,example.agentProbes=false," +
+			"offline.args={restore,-},offline.server=0",
 		"servers=6,replicas=5,example.enabled=true,imagePullSecrets[0].name=pull,server.storage.className=fast," +
 			"server.podAnnotations.a=b,server.priorityClassName=high,server.nodeSelector.a=b,server.tolerations[0].operator=Exists",
 	} {

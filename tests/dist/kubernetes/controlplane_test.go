@@ -23,7 +23,7 @@ import (
 )
 
 const (
-	apiServerURL = "https://127.0.0.1:6443"
+	apiServerURL = "https://" + hostIP + ":6443"
 	// hostIP is advertised by the API server, which rejects a loopback address.
 	hostIP    = "10.88.0.1"
 	zoneLabel = "topology.kubernetes.io/zone"
@@ -33,7 +33,7 @@ const (
 	appsPath  = "/apis/apps/v1/namespaces/" + namespace
 )
 
-// controlPlane is a Kubernetes cluster without kubelets. Its namespace enforces the restricted Pod
+// controlPlane is a Kubernetes cluster without nodes. Its namespace enforces the restricted Pod
 // Security level.
 type controlPlane struct {
 	t      *testing.T
@@ -42,7 +42,8 @@ type controlPlane struct {
 	client *http.Client
 }
 
-func startControlPlane(t *testing.T) *controlPlane {
+// startControlPlane runs the given controllers, in the syntax of kube-controller-manager.
+func startControlPlane(t *testing.T, controllers string) *controlPlane {
 	c := &controlPlane{
 		t: t, dir: harness.NewDir(t), token: rand.Text(),
 		client: &http.Client{
@@ -54,12 +55,13 @@ func startControlPlane(t *testing.T) *controlPlane {
 	mustRun(t, exec.Command("ip", "address", "replace", hostIP+"/32", "dev", "lo"))
 	c.writeCredentials()
 
-	c.start("etcd", "--data-dir=etcd")
+	c.start("etcd", "--data-dir=etcd", "--unsafe-no-fsync")
 	c.start("kube-apiserver", "--etcd-servers=http://127.0.0.1:2379", "--cert-dir=certs",
-		"--bind-address=127.0.0.1", "--advertise-address="+hostIP, "--service-cluster-ip-range=10.96.0.0/24",
+		"--bind-address="+hostIP, "--advertise-address="+hostIP, "--service-cluster-ip-range=10.96.0.0/24",
 		"--token-auth-file=tokens.csv", "--service-account-issuer=test",
 		"--service-account-key-file=key.pem", "--service-account-signing-key-file=key.pem",
-		"--disable-admission-plugins=TaintNodesByCondition", // no kubelet reports the nodes as ready
+		"--kubelet-preferred-address-types=InternalIP", "--enable-priority-and-fairness=false",
+		"--disable-admission-plugins=TaintNodesByCondition", // no kubelet reports the nodes of addNode as ready
 		"--feature-gates=PodTopologyLabelsAdmission=true")   // the default from 1.35
 	await(t, "the API server is ready", func() (bool, string) {
 		r := c.send(http.MethodGet, "/readyz", "")
@@ -67,8 +69,7 @@ func startControlPlane(t *testing.T) *controlPlane {
 	})
 	common := []string{"--kubeconfig=kubeconfig", "--leader-elect=false", "--secure-port=0"}
 	c.start("kube-scheduler", common...)
-	c.start("kube-controller-manager", append(common,
-		"--controllers=statefulset,deployment,replicaset,persistentvolume-binder")...)
+	c.start("kube-controller-manager", append(common, "--controllers="+controllers)...)
 
 	c.create("/api/v1/namespaces", `metadata: {name: %s, labels: {
 		pod-security.kubernetes.io/enforce: restricted, pod-security.kubernetes.io/warn: restricted}}`, namespace)
@@ -161,13 +162,28 @@ func (c *controlPlane) get(path string, result any) {
 // pod is the part of a Pod that the tests use.
 type pod struct {
 	Metadata struct {
-		Name   string
-		Labels map[string]string
+		Name              string
+		DeletionTimestamp string
+		Labels            map[string]string
 	}
 	Spec struct {
 		NodeName                   string
 		InitContainers, Containers []container
 	}
+	Status struct {
+		PodIP                 string
+		Conditions            []struct{ Type, Status string }
+		InitContainerStatuses []struct{ RestartCount int }
+	}
+}
+
+func (p pod) isReady() bool {
+	for _, condition := range p.Status.Conditions {
+		if condition.Type == "Ready" {
+			return condition.Status == "True" && p.Metadata.DeletionTimestamp == ""
+		}
+	}
+	return false
 }
 
 type container struct {
@@ -178,14 +194,27 @@ type container struct {
 	}
 }
 
-// awaitScheduledPods waits until count pods of a component are bound to nodes, and returns them.
-func (c *controlPlane) awaitScheduledPods(component string, count int) []pod {
+func (c *controlPlane) listPods(component string) []pod {
 	c.t.Helper()
 	var list struct{ Items []pod }
-	await(c.t, "the "+component+" pods are scheduled", func() (bool, string) {
-		c.get(corePath+"/pods?labelSelector=app.kubernetes.io/component="+component, &list)
-		pending := slices.ContainsFunc(list.Items, func(p pod) bool { return p.Spec.NodeName == "" })
-		return len(list.Items) == count && !pending, fmt.Sprintf("%+v", list.Items)
-	})
+	c.get(corePath+"/pods?labelSelector=app.kubernetes.io/component="+component, &list)
 	return list.Items
+}
+
+// awaitPods waits until a component has count pods, which are all in the described state.
+func (c *controlPlane) awaitPods(component string, count int, state string, isInState func(pod) bool) (pods []pod) {
+	c.t.Helper()
+	await(c.t, "the "+component+" pods are "+state, func() (bool, string) {
+		pods = c.listPods(component)
+		if i := slices.IndexFunc(pods, func(p pod) bool { return !isInState(p) }); i >= 0 {
+			return false, fmt.Sprintf("%s: %+v", pods[i].Metadata.Name, pods[i].Status)
+		}
+		return len(pods) == count, fmt.Sprint(len(pods), " pods")
+	})
+	return pods
+}
+
+func (c *controlPlane) awaitScheduledPods(component string, count int) []pod {
+	c.t.Helper()
+	return c.awaitPods(component, count, "scheduled", func(p pod) bool { return p.Spec.NodeName != "" })
 }

@@ -24,6 +24,7 @@ import (
 // It does not use gofast, which reports the response of a killed worker as complete and hangs on
 // header lines of more than 1,024 bytes.
 type FastCGI struct {
+	Network  string // defaults to "unix"
 	Socket   string
 	Docroot  string
 	Fallback string    // optional front controller for paths that match no script
@@ -50,7 +51,7 @@ func (f *FastCGI) RoundTrip(r *http.Request) (*http.Response, error) {
 	if err != nil {
 		return nil, err
 	}
-	conn, err := net.Dial("unix", f.Socket)
+	conn, err := new(net.Dialer).DialContext(r.Context(), cmp.Or(f.Network, "unix"), f.Socket)
 	if err != nil {
 		return nil, err
 	}

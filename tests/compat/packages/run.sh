@@ -17,7 +17,7 @@ set -euo pipefail
 cd "$(dirname "$0")/../../.."
 
 readonly PACKAGES=(client session-handler laravel symfony wordpress)
-readonly -A QUICK_MODES=([client]=extension [session-handler]=stream [laravel]=stream [symfony]=extension [wordpress]=stream)
+readonly -A QUICK_MODES=([client]=extension ['session-handler']=stream [laravel]=stream [symfony]=extension [wordpress]=stream)
 readonly MAX_PARALLEL=5
 
 root=$PWD

@@ -216,7 +216,7 @@ func (i *importer) checkUser(ctx context.Context, daemon *client.Client) error {
 	if err := daemon.CallInto(ctx, wire.ServerStatus.String(), nil, &report); err != nil {
 		return wrapCallError(err)
 	}
-	if report.IsUserUnknown {
+	if report.IsUserUnknown || i.user == "" { // an empty name would select the command's own user
 		return wrapFailure(fmt.Errorf("user %q is neither an account nor an owner in session.user_aliases; "+
 			"pass the UID that runs PHP, such as --user 33, so that PHP can open the sessions", i.user))
 	}

@@ -96,9 +96,10 @@ func resolveOwner(account string, aliases map[string]string) (string, error) {
 	return cmp.Or(aliases[found.Username], aliases[found.Uid], aliases["*"], found.Username), nil
 }
 
+// isUID rejects leading zeros, because owners are compared as strings.
 func isUID(account string) bool {
-	_, err := strconv.ParseUint(account, 10, 32)
-	return err == nil
+	uid, err := strconv.ParseUint(account, 10, 32)
+	return err == nil && strconv.FormatUint(uid, 10) == account
 }
 
 func hasAccount(name string) bool {

@@ -38,6 +38,8 @@ func TestImport_RefusesUnknownUser(t *testing.T) {
 			address := startOldStore(t)
 			c.expect(1, "--user 33", "import", "--dry-run", address)
 			c.expect(1, "--user 33", "import", "--once", "--force", address)
+			c.expect(1, "--user 33", "import", "--once", "--user=", address)
+			c.expect(1, "--user 33", "import", "--once", "--user=033", address)
 			c.expect(0, "1 copied", "import", "--once", "--user", "33", address)
 		})
 	}

@@ -14,7 +14,7 @@ servers: 3
 replicas: 3
 
 # The daemon's UID, and the group that has access to the volumes, the secret and the socket. Set them
-# to null where the platform assigns them, as OpenShift does.
+# to null where the platform assigns them, as OpenShift does. Another UID cannot read existing volumes.
 runAsUser: 10001
 fsGroup: 10001
 
@@ -62,6 +62,8 @@ offline:
   args: []
   # The number of the stopped server whose volume it uses. With null, it uses a temporary directory.
   server: null
+  # Creates that server's claim, after you have deleted it.
+  createClaim: false
 
 # A php-fpm Deployment with an agent, to copy into your application's manifests.
 example:

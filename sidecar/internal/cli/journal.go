@@ -3,11 +3,13 @@ package cli
 import (
 	"fmt"
 	"io"
+	"os"
 	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/replica"
+	"github.com/coatcheck/coatcheck/sidecar/internal/config"
 	"github.com/coatcheck/coatcheck/sidecar/internal/journal"
 	"github.com/coatcheck/coatcheck/sidecar/internal/wire"
 )
@@ -24,15 +26,24 @@ func (f *journalOptions) addFlags(cmd *cobra.Command) {
 }
 
 func (f *journalOptions) addKeyFileFlag(cmd *cobra.Command) {
-	cmd.Flags().StringVar(&f.keyFile, "key-file", "", "encryption key `FILE` (journal.key_file)")
+	cmd.Flags().StringVar(&f.keyFile, "key-file", "", "encryption key `FILE` (default journal.key_file in COATCHECK_CONFIG)")
 }
 
-// loadKeys returns nil if --key-file is not set.
+// loadKeys returns nil if there is no key file. Without --key-file, a command that runs with the
+// daemon's configuration uses its keys, and so accepts only what the daemon can read.
 func (f *journalOptions) loadKeys() (*journal.Keys, error) {
-	if f.keyFile == "" {
+	keyFile := f.keyFile
+	if configFile := os.Getenv("COATCHECK_CONFIG"); keyFile == "" && configFile != "" {
+		cfg, _, err := config.Load(configFile, os.Environ(), nil)
+		if err != nil {
+			return nil, fmt.Errorf("read journal.key_file from COATCHECK_CONFIG: %w", err)
+		}
+		keyFile = cfg.Journal.KeyFile
+	}
+	if keyFile == "" {
 		return nil, nil
 	}
-	return journal.LoadKeysAsOperator(f.keyFile)
+	return journal.LoadKeysAsOperator(keyFile)
 }
 
 func newJournal() *cobra.Command {

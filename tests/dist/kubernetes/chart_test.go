@@ -116,7 +116,7 @@ func (c *controlPlane) validateManifests() {
 	for _, values := range []string{
 		"servers=1,replicas=1,spread.nodes=false,spread.zones=false,offline.args={restore,-}",
 		"runAsUser=null,fsGroup=null,example.enabled=true,example.runAsUser=null,example.agentProbes=false," +
-			"offline.args={restore,-},offline.server=0",
+			"offline.args={restore,-},offline.server=0,offline.createClaim=true",
 		"servers=6,replicas=5,example.enabled=true,imagePullSecrets[0].name=pull,server.storage.className=fast," +
 			"server.podAnnotations.a=b,server.priorityClassName=high,server.nodeSelector.a=b,server.tolerations[0].operator=Exists",
 	} {

@@ -74,7 +74,13 @@ func (s *site) rollOutLive() {
 // install starts the servers, and the application on Redis. images.sh has done the guide's first step.
 func (s *site) install() {
 	steps := s.readGuide("Install", 3)
-	s.run(strings.ReplaceAll(steps[1], `docker run --rm "$IMAGE"`, harness.Binary))
+	// With encryption, the offline commands work only if their pod has the servers' settings and mounts.
+	writeFile(s.t, s.dir+"/coatcheck.toml", "journal.key_file = '/etc/coatcheck/secret/journal.keys'", 0o644)
+	s.run(strings.NewReplacer(
+		`docker run --rm "$IMAGE"`, harness.Binary,
+		"secret generic", "secret generic --from-file={journal,other}.keys=<(openssl rand -hex 32)",
+		"helm install", "helm install --set-file server.config=coatcheck.toml",
+	).Replace(steps[1]))
 	s.awaitScheduledPods("server", 3)
 	s.run(`kubectl wait pod --all --for=jsonpath='{.status.containerStatuses[0].started}'=true --timeout=3m`)
 	s.run(steps[2])
@@ -209,28 +215,30 @@ func (s *site) stopAndStartServers() {
 	steps, backup := s.readGuide("Stop all servers", 2), s.readGuide("Back up and restore", 4)
 	s.run(steps[0])
 	s.requireApplicationStaysReady()
-	s.requireOutput(s.run(backup[1]+backup[3]), "32 of 32 groups")
+	s.requireOutput(s.run(backup[0]+backup[3]), "32 of 32 groups")
 	s.run(steps[1])
 }
 
 func (s *site) restore() {
 	steps := s.readGuide("Back up and restore", 4)
-	procedure := steps[1] + steps[2]
+	backup, procedure := steps[0]+steps[1], steps[0]+steps[2]
 	const listClaims = "kubectl get pvc -o jsonpath='{.items[*].metadata.uid}'"
 	claims := s.run(listClaims)
 	s.runWithTraffic(alwaysAvailable, func() {
 		// The backup must be larger than the buffers between kubectl and the pod.
 		s.run(`kubectl exec deployment/coatcheck-example -c php-fpm -- php -r \
 			'foreach (range(1, 20) as $key) coatcheck_call("kv.set", ["key" => "$key", "value" => random_bytes(1 << 19)]);'`)
-		s.run(steps[0] + "truncate --size=5M backup.tar")
-		s.requireFailure(procedure, "coatcheck: ", "backup")
+		s.run(backup + "truncate --size=5M backup.tar")
+		s.requireFailure(procedure, "truncated")
+		s.run("kubectl exec coatcheck-0 -- coatcheck backup --key-file=/etc/coatcheck/secret/other.keys - >backup.tar")
+		s.requireFailure(procedure, "missing encryption key")
 		if got := s.run(listClaims); got != claims {
 			s.t.Fatalf("the claims have changed from %s to %s", claims, got)
 		}
 	})
 
 	// A restore loses later writes, so the visitors who are verified stay away until it has ended.
-	s.run(steps[0])
+	s.run(backup)
 	late := newVisitors(s.t, s.serviceIP, 1)[0]
 	output := s.run(procedure)
 	_, listing, _ := strings.Cut(output, "HANDLE")
@@ -241,9 +249,7 @@ func (s *site) restore() {
 	late.acknowledged = 0
 	s.awaitSessions(append(restored, late))
 
-	// The pod has the servers' Secret, and needs no UID from the chart.
-	s.run(`kubectl patch secret coatcheck -p "{\"stringData\": {\"journal.keys\": \"$(openssl rand -hex 32)\"}}"`)
-	s.run(steps[1] + "offline --set 'runAsUser=null,offline.args={restore,--key-file=/etc/coatcheck/secret/journal.keys,-}' <backup.tar")
+	s.run(steps[0] + "offline --set 'runAsUser=null,offline.args={restore,-}' <backup.tar")
 }
 
 // drainLastNode leaves only a server on it, whose local volume makes it return there.

@@ -17,6 +17,8 @@ tolerations: {{- toYaml . | nindent 2 }}
 image: {{ .Values.image | quote }}
 env:
   {{- include "coatcheck.env" . | nindent 2 }}
+  - name: COATCHECK_CONFIG
+    value: /etc/coatcheck/config/coatcheck.toml
   - name: COATCHECK_CLUSTER_ROLE
     value: server
   - name: COATCHECK_CLUSTER_REPLICAS

@@ -1,8 +1,8 @@
 {{- if .Values.offline.args }}
 {{- $usesClaim := not (kindIs "invalid" .Values.offline.server) }}
 {{- $claim := printf "coatcheck-data-%s-%d" .Release.Name (int .Values.offline.server) }}
-{{- if $usesClaim }}
-# If the claim is new, the StatefulSet finds it by its name.
+{{- if and $usesClaim .Values.offline.createClaim }}
+# The StatefulSet finds the claim by its name.
 apiVersion: v1
 kind: PersistentVolumeClaim
 metadata:

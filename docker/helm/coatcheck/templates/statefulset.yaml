@@ -44,7 +44,7 @@ spec:
       {{- end }}
       containers:
         - name: coatcheck
-          args: [serve, --config, /etc/coatcheck/config/coatcheck.toml]
+          args: [serve]
           {{- include "coatcheck.serverContainer" . | nindent 10 }}
           ports:
             - name: gossip-tcp

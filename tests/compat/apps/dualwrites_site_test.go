@@ -97,8 +97,7 @@ type migratingSite struct {
 	ini  []string
 	conf []string
 
-	// shadowTimeoutMillis replaces the guide's 250. A busy machine exceeds that at times, after which
-	// an operator would have to wait for another lifetime.
+	// shadowTimeoutMillis replaces the guide's 250. Beside live hosts, the guide requires the default.
 	shadowTimeoutMillis string
 }
 

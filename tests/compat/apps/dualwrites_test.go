@@ -240,6 +240,28 @@ func TestDualWrites_SkippedStepsLoseData(t *testing.T) {
 	}
 }
 
+// This is why the guide removes the timeout before the first host goes live.
+func TestDualWrites_StallBesideLiveHostLosesWriteOnlyWithTimeout(t *testing.T) {
+	check.Slow(t)
+	t.Parallel()
+	for timeoutMillis, want := range map[string]string{"250": loggedIn, "5000": "alice [book pen]"} {
+		m := startTwoPools(t, unlockedPhpredis)
+		m.shadowTimeoutMillis = timeoutMillis
+		m.deployEverywhere(stageLive)
+		v := m.logIn()
+		m.deploy(m.rolling[0], stageShadow)
+
+		daemon := m.rolling[0].daemon
+		daemon.Pause(t)
+		if timeoutMillis != "250" {
+			time.AfterFunc(time.Second, daemon.Resume)
+		}
+		v.expect("add pen", "alice [book pen]")
+		daemon.Resume()
+		v.expect("poll", want)
+	}
+}
+
 func TestDualWrites_SurviveFaults(t *testing.T) {
 	check.Slow(t)
 	harness.SkipAgentRun(t, harness.OwnCluster)

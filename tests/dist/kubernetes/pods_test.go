@@ -61,14 +61,14 @@ func (s *site) rollOut(renderCommand string, variables ...string) {
 	s.awaitApplication()
 }
 
-func (s *site) rollOutShadow() {
-	script := harness.ReadCodeBlocks(s.t, "migration.md", "## Dual writes", "php", 2)[0]
-	s.rollOut(s.readGuide("Migrate sessions", 3)[0], "REDIS="+redisAddress, "MIGRATION="+script)
+// readStageScripts returns the PHP code of the migration guide.
+func (s *site) readStageScripts() (shadow, live string) {
+	scripts := harness.ReadCodeBlocks(s.t, "migration.md", "## Dual writes", "php", 2)
+	return scripts[0], scripts[1]
 }
 
-func (s *site) rollOutLive() {
-	script := harness.ReadCodeBlocks(s.t, "migration.md", "## Dual writes", "php", 2)[1]
-	s.rollOut(s.renderCommand(), "REDIS="+redisAddress, "MIGRATION="+script)
+func (s *site) rollOutStage(renderCommand, script string) {
+	s.rollOut(renderCommand, "REDIS="+redisAddress, "MIGRATION="+script)
 }
 
 // install starts the servers, and the application on Redis. images.sh has done the guide's first step.
@@ -100,7 +100,8 @@ func (s *site) install() {
 func (s *site) enterShadowDuringOutage() {
 	steps := s.readGuide("Stop all servers", 2)
 	s.run(steps[0])
-	s.rollOutShadow()
+	shadow, _ := s.readStageScripts()
+	s.rollOutStage(s.readGuide("Migrate sessions", 3)[0], shadow)
 	hung := s.awaitApplication()[0]
 	s.signalAgent(hung, syscall.SIGSTOP)
 	s.requireApplicationStaysReady()
@@ -125,10 +126,14 @@ func (s *site) requireApplicationStaysReady() {
 }
 
 func (s *site) completeMigration() {
-	s.requireOutput(s.run(s.readGuide("Migrate sessions", 3)[1]), "was missing from coatcheck", "shop")
-	s.rollOutLive()
-	s.rollOutShadow()
-	s.rollOutLive()
+	steps := s.readGuide("Migrate sessions", 3)
+	s.requireOutput(s.run(steps[1]), "was missing from coatcheck", "shop")
+	_, live := s.readStageScripts()
+	shadowWithoutTimeout := strings.Replace(live, "'live'", "'shadow'", 1)
+	s.rollOutStage(steps[0], shadowWithoutTimeout)
+	for _, script := range []string{live, shadowWithoutTimeout, live} {
+		s.rollOutStage(s.renderCommand(), script)
+	}
 	s.rollOut(s.renderCommand())
 }
 

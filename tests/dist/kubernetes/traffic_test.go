@@ -20,6 +20,7 @@ import (
 // visitor increments the counter of site/index.php.
 type visitor struct {
 	jar          http.CookieJar
+	phpLog       harness.Buffer
 	acknowledged int // the counter in the last response
 	unknown      int // the requests that have failed since, each of which may have been saved
 }
@@ -38,7 +39,7 @@ func newVisitors(t *testing.T, ip string, count int) (visitors []*visitor) {
 
 // request returns the counter from a pod or the Service.
 func (v *visitor) request(ip, query string) (int, error) {
-	fpm := &harness.FastCGI{Network: "tcp", Socket: ip + ":9000", Docroot: "/srv"}
+	fpm := &harness.FastCGI{Network: "tcp", Socket: ip + ":9000", Docroot: "/srv", Stderr: &v.phpLog}
 	client := http.Client{Jar: v.jar, Timeout: harness.Timeout, Transport: fpm}
 	response, err := client.Get("http://shop/index.php?" + query)
 	if err != nil {
@@ -63,7 +64,9 @@ func (v *visitor) increment(t *testing.T, ip string) error {
 		return err
 	}
 	if counter <= v.acknowledged || counter > v.acknowledged+v.unknown+1 {
-		t.Errorf("the counter is %d after %d was acknowledged and %d requests failed", counter, v.acknowledged, v.unknown)
+		log := v.phpLog.String()
+		t.Errorf("the counter is %d after %d was acknowledged and %d requests failed; PHP last logged: %s",
+			counter, v.acknowledged, v.unknown, log[max(0, len(log)-1000):])
 	}
 	v.acknowledged = counter
 	v.unknown = 0

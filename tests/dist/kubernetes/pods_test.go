@@ -164,10 +164,9 @@ func (s *site) importIdleSessions() {
 	}
 	const inAgent = "kubectl exec deployment/coatcheck-example -c coatcheck -- coatcheck "
 	s.requireOutput(s.run(inAgent+`export --user 33 --prefix shop "$SOURCE?database=1"`), "16 copied")
-	report, err := s.try(inAgent + "doctor --pool 127.0.0.1:9000=33")
-	if err != nil || !strings.Contains(report, " 0 skipped") {
-		s.t.Errorf("doctor (%v):\n%s", err, report)
-	}
+	// Status 4 stands for warnings. A stall of the test's host rightly causes one about slow servers.
+	report := s.run(inAgent + "doctor --pool 127.0.0.1:9000=33 || test $? = 4")
+	s.requireOutput(report, "session.save_handler is coatcheck", " 0 skipped", " 0 failed")
 }
 
 // upgrade also gives the agents IDs of the kind that OpenShift assigns.

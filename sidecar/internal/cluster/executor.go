@@ -95,13 +95,16 @@ func (ex *Executor) Routes() *routing.Table { return ex.routes }
 
 func formatID(node uint64) string { return fmt.Sprintf("%016x", node) }
 
-// Serve handles a request from another node. It does not block, and calls reply exactly once.
-func (ex *Executor) Serve(ctx context.Context, from uint64, request []byte, reply func(response []byte, err error)) {
+// Serve handles a request from another node. It does not block, and calls reply exactly once. On an
+// agent, batch is nil.
+func (ex *Executor) Serve(
+	ctx context.Context, batch *replica.Batch, from uint64, request []byte, reply func(response []byte, err error),
+) {
 	switch kind, body := splitKind(request); {
 	case kind == requestWake:
 		reply(nil, ex.serveWake(body))
 	case kind == requestCommand && ex.engine != nil:
-		ex.serveCommand(ctx, from, body, reply)
+		ex.serveCommand(ctx, batch, from, body, reply)
 	case kind == requestRelay && ex.engine != nil:
 		ex.runtime.Go(func() { reply(ex.relayRequest(ctx, body)) })
 	default:

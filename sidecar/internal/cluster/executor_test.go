@@ -72,10 +72,15 @@ func (ex *Executor) setLeader(group int, server, term uint64) {
 // serve passes an agent's request to a server and waits for the response.
 func serve(ctx context.Context, server *Executor, request []byte) (response []byte, err error) {
 	done := make(chan struct{})
-	server.Serve(ctx, agentID, slices.Clone(request), func(b []byte, serveErr error) {
+	startServing(ctx, server, slices.Clone(request), func(b []byte, serveErr error) {
 		response, err = b, serveErr
 		close(done)
 	})
 	<-done
 	return response, err
+}
+
+// startServing passes an agent's request to a server, in a batch of its own.
+func startServing(ctx context.Context, server *Executor, request []byte, reply func([]byte, error)) {
+	server.engine.Batch(func(b *replica.Batch) { server.Serve(ctx, b, agentID, request, reply) })
 }

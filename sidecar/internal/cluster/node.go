@@ -164,15 +164,30 @@ func (n *Node) broadcastView() {
 	}
 }
 
-// Receive implements transport.Handler. It ignores topics that a newer version has added.
-func (n *Node) Receive(from uint64, topic byte, body []byte) {
+// Batch implements transport.Handler.
+func (n *Node) Batch(deliver func(transport.Receiver)) {
+	if n.engine == nil {
+		deliver(batchReceiver{Node: n})
+		return
+	}
+	n.engine.Batch(func(b *replica.Batch) { deliver(batchReceiver{Node: n, batch: b}) })
+}
+
+// batchReceiver is a Node while it handles the frames of one read.
+type batchReceiver struct {
+	*Node
+	batch *replica.Batch // nil on an agent
+}
+
+// Receive implements transport.Receiver. It ignores topics that a newer version has added.
+func (n batchReceiver) Receive(from uint64, topic byte, body []byte) {
 	var err error
 	switch {
 	case topic == topicLeaseRequest:
 		err = n.receiveLeaseRequest(from, body)
 	case !membership.IsServer(from):
 	case topic == topicPacket && n.engine != nil:
-		n.engine.Receive(from, body)
+		n.batch.Receive(from, body)
 	case topic == topicView:
 		err = n.receiveView(from, body)
 	case topic == topicLeaseResponse:
@@ -193,8 +208,8 @@ func (n *Node) receiveView(from uint64, body []byte) error {
 	return nil
 }
 
-// Serve implements transport.Handler.
-func (n *Node) Serve(ctx context.Context, from uint64, request []byte, reply func([]byte, error)) {
+// Serve implements transport.Receiver.
+func (n batchReceiver) Serve(ctx context.Context, from uint64, request []byte, reply func([]byte, error)) {
 	switch kind, body := splitKind(request); {
 	case kind == requestAdmin && n.engine != nil:
 		go func() { reply(n.serveAdmin(body)) }()
@@ -203,7 +218,7 @@ func (n *Node) Serve(ctx context.Context, from uint64, request []byte, reply fun
 	case kind == requestRelease:
 		reply(nil, n.receiveLeaseRequest(from, body))
 	default:
-		n.Executor.Serve(ctx, from, request, reply)
+		n.Executor.Serve(ctx, n.batch, from, request, reply)
 	}
 }
 

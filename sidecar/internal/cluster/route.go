@@ -211,7 +211,7 @@ func (ex *Executor) relayRequest(ctx context.Context, body []byte) ([]byte, erro
 }
 
 // serveCommand executes a forwarded command. Anything that may block runs on a new goroutine.
-func (ex *Executor) serveCommand(ctx context.Context, from uint64, body []byte, reply func([]byte, error)) {
+func (ex *Executor) serveCommand(ctx context.Context, batch *replica.Batch, from uint64, body []byte, reply func([]byte, error)) {
 	c, err := command.DecodeRequest(body)
 	if errors.Is(err, command.ErrIncompatible) {
 		reply(encodeResponse(nil, command.Result{}, err), nil)
@@ -230,7 +230,7 @@ func (ex *Executor) serveCommand(ctx context.Context, from uint64, body []byte, 
 		ex.runtime.Go(func() { ex.serveWithReservation(ctx, from, c, maxBytes, reply) })
 		return
 	}
-	r, future, err := ex.engine.Execute(c)
+	r, future, err := batch.Execute(c)
 	if err == nil && r.Reason == command.ResponseTooLarge {
 		ex.runtime.Go(func() { ex.serveWithReservation(ctx, from, c, maxBytes, reply) })
 		return

@@ -35,7 +35,7 @@ func TestServe_ReservesResponseMemory(t *testing.T) {
 			"Keyspace": testKeyspace, "Key": []byte("k"), "MaxResponseBytes": 2 << 20,
 		})
 		done := make(chan struct{})
-		ex.Serve(context.Background(), agentID, command.AppendRequest([]byte{requestCommand}, c),
+		startServing(context.Background(), ex, command.AppendRequest([]byte{requestCommand}, c),
 			func(response []byte, _ error) {
 				reserved = memory.Used()
 				r.Result, err = decodeResponse(response, c)

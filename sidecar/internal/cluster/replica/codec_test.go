@@ -161,7 +161,7 @@ func TestReceive_SkipsUnknownItems(t *testing.T) {
 	unknownItem := replicapb.PacketPart{Item: appendMessage(nil, map[int]string{1000: "new item type"})}
 	packet = unknownItem.Append(packet)
 	packet = appendItem(packet, &item{Group: 3, Leadership: &leadershipNotice{Term: 99}})
-	engine.Receive(sender, packet)
+	engine.receive(sender, packet)
 	if term := engine.groups[3].notice.Term; term != 99 {
 		t.Errorf("term = %d, want 99 from the item after the unknown one", term)
 	}

@@ -217,15 +217,6 @@ func (e *Engine) bufferRecord(shard int, record []byte) {
 // Tick advances the Engine's logical clock. Call it once per [Tick].
 func (e *Engine) Tick() { e.post(e.tick) }
 
-// Receive handles a packet from another server. It takes ownership of the slice.
-func (e *Engine) Receive(from uint64, packet []byte) {
-	e.post(func() {
-		if err := e.handlePacket(from, packet); err != nil {
-			e.cfg.Log.Warn("dropped malformed packet", "server", e.nameOf(from), "error", err)
-		}
-	})
-}
-
 // maxInlineRounds bounds how long a caller of post runs the event loop before handing it to a new
 // goroutine.
 const maxInlineRounds = 4

@@ -27,5 +27,5 @@ func FuzzReceive(f *testing.F) {
 		}
 	}
 	sim.advance(500)
-	f.Fuzz(func(_ *testing.T, packet []byte) { to.engine.Receive(from.id, packet) })
+	f.Fuzz(func(_ *testing.T, packet []byte) { to.engine.receive(from.id, packet) })
 }

@@ -48,9 +48,8 @@ func classifyCommitError(c command.Command, r command.Result, err error) error {
 	return fmt.Errorf("%w: %w", command.ErrUnavailable, err)
 }
 
-// Execute applies c to the local store, if this server leads all groups of c. If it returns a
-// future, the response must be withheld until that is done; see Outcome.
-func (e *Engine) Execute(c command.Command) (r command.Result, future *Future, err error) {
+// executeAsLeader implements Batch.Execute. It leaves the records for the event loop to propose.
+func (e *Engine) executeAsLeader(c command.Command) (r command.Result, future *Future, err error) {
 	var buf [1]*gate
 	groups := e.groupsOf(c, buf[:0])
 	leaderships := make([]*leadership, 0, 1)
@@ -81,7 +80,6 @@ func (e *Engine) Execute(c command.Command) (r command.Result, future *Future, e
 	r, err = e.applyCommand(c, properties, groups)
 	e.maybeStall()
 	if err != nil {
-		e.post(nil) // a batch may have changed other groups
 		return r, nil, err
 	}
 	async := r.Changed && properties.Ack == command.AckLeader && groups[0].backlog() < maxAsyncBacklog
@@ -93,10 +91,6 @@ func (e *Engine) Execute(c command.Command) (r command.Result, future *Future, e
 	}
 	if future != nil {
 		future.complete(nil) // all waiters are registered
-	}
-	// A read that waits may have expired an entry, and that record must be proposed too.
-	if r.Changed || future != nil {
-		e.post(nil)
 	}
 	return r, future, nil
 }

@@ -65,7 +65,7 @@ func (node *simNode) sendPacket(to uint64, stream int, packet []byte) {
 	}
 	node.sim.packets++
 	if other := node.sim.nodeByID(to); other != nil {
-		node.transmitInStream(other, stream, len(packet), func() { other.engine.Receive(node.id, packet) })
+		node.transmitInStream(other, stream, len(packet), func() { other.engine.receive(node.id, packet) })
 	}
 }
 
@@ -183,7 +183,13 @@ func (p *SimProcess) Call(ctx context.Context, to uint64, request []byte) ([]byt
 	}
 	node.enqueue(peer, streamOfCall(request), len(request), func() {
 		server := peer.process
-		server.Go(func() { server.executor.Serve(context.Background(), from, request, reply) })
+		engine := peer.engine
+		serve := func(b *Batch) { server.executor.Serve(context.Background(), b, from, request, reply) }
+		if engine == nil {
+			server.Go(func() { serve(nil) })
+		} else {
+			server.Go(func() { engine.Batch(serve) })
+		}
 	})
 	p.waitUntil(ctx, responded, sim.now+callTimeout)
 	if err != nil {

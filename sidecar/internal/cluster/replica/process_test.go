@@ -15,7 +15,7 @@ import (
 // SimExecutor is a cluster.Executor.
 type SimExecutor interface {
 	command.Executor
-	Serve(ctx context.Context, from uint64, request []byte, reply func(response []byte, err error))
+	Serve(ctx context.Context, batch *Batch, from uint64, request []byte, reply func(response []byte, err error))
 	Routes() *routing.Table
 	Reroute()
 }

@@ -21,6 +21,9 @@ type asyncConn struct {
 	net.Conn
 	raw syscall.RawConn // if nil, all I/O goes through Conn
 
+	// beforeRead, if set, runs when the layers above have consumed all that they can of the previous read.
+	beforeRead func()
+
 	readBuf  []byte // destination of the current Read
 	readN    int    // bytes read into readBuf
 	readErr  error
@@ -47,6 +50,9 @@ func newAsyncConn(nc net.Conn) *asyncConn {
 
 // Read implements net.Conn. It is not safe for concurrent use.
 func (c *asyncConn) Read(b []byte) (int, error) {
+	if c.beforeRead != nil {
+		c.beforeRead()
+	}
 	defer c.received.Store(true)
 	if c.raw == nil || len(b) == 0 {
 		return c.Conn.Read(b)

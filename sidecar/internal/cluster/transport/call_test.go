@@ -129,9 +129,45 @@ func TestSend_PreservesOrder(t *testing.T) {
 	}
 }
 
+func TestHandler_GetsOneBatchPerRead(t *testing.T) {
+	_, to, co := startPair(t)
+	batches := make(batchCounter, 3)
+	to.Handle(batches)
+	message := appendFrame(nil, frame{kind: kindMessage, body: []byte("message")})
+	co.mu.Lock() // keeps pings out of the incomplete frame
+	defer co.mu.Unlock()
+
+	// Three TLS records arrive together, followed by the start of a frame that never ends.
+	co.out.mu.Lock()
+	co.out.flushing = true
+	co.out.mu.Unlock()
+	for _, record := range [][]byte{message, message, message, message[:len(message)-1]} {
+		if _, err := co.tls.Write(record); err != nil {
+			t.Fatal(err)
+		}
+	}
+	co.out.flushBacklog()
+
+	if size := <-batches; size != 3 || co.ctx.Err() != nil {
+		t.Errorf("the first batch has %d messages, want 3 on an open connection: %v", size, co.ctx.Err())
+	}
+}
+
+// batchCounter is a Handler that reports the number of messages in each batch that has any.
+type batchCounter chan int
+
+func (c batchCounter) Batch(deliver func(Receiver)) {
+	size := 0
+	deliver(messageFunc(func(uint64, byte, []byte) { size++ }))
+	if size > 0 {
+		c <- size
+	}
+}
+
 // messageFunc adapts a function to a Handler for one-way messages.
 type messageFunc func(from uint64, topic byte, body []byte)
 
+func (f messageFunc) Batch(deliver func(Receiver))                             { deliver(f) }
 func (messageFunc) Serve(context.Context, uint64, []byte, func([]byte, error)) {}
 func (f messageFunc) Receive(from uint64, topic byte, body []byte)             { f(from, topic, body) }
 

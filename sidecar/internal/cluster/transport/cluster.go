@@ -39,9 +39,16 @@ var (
 	ErrTooLarge = errors.New("frame too large")
 )
 
-// Handler processes requests and one-way messages from peers. Its methods run on the connection's
-// read loop, so they must not block.
+// Handler processes requests and one-way messages from peers. It runs on the connection's read loop,
+// so neither it nor its Receiver may block.
 type Handler interface {
+	// Batch must call deliver once, which passes on everything that one read from a socket has
+	// delivered. The work that those frames can share belongs after that call.
+	Batch(deliver func(Receiver))
+}
+
+// Receiver takes the requests and messages of one batch.
+type Receiver interface {
 	// Serve handles a request and takes ownership of it. It must call reply exactly once, and may
 	// do so after returning. ctx is canceled when the connection closes.
 	Serve(ctx context.Context, from uint64, request []byte, reply func(response []byte, err error))

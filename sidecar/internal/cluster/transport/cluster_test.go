@@ -170,7 +170,8 @@ func (f requestFunc) Serve(ctx context.Context, from uint64, body []byte, reply 
 	go func() { reply(f(ctx, from, body)) }()
 }
 
-func (requestFunc) Receive(uint64, byte, []byte) {}
+func (f requestFunc) Batch(deliver func(Receiver)) { deliver(f) }
+func (requestFunc) Receive(uint64, byte, []byte)   {}
 
 func echo(_ context.Context, _ uint64, body []byte) ([]byte, error) { return body, nil }
 

@@ -4,7 +4,6 @@ import (
 	"bufio"
 	"context"
 	"crypto/tls"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"net"
@@ -57,6 +56,7 @@ type conn struct {
 	inFlight atomic.Int32 // incoming requests being served
 
 	// Used only by the read loop.
+	batch    []frame // read, but not handled yet
 	partial  reassembler
 	received int // body bytes that have not been acknowledged
 
@@ -161,7 +161,7 @@ func (co *conn) sendInStream(id byte, k kind, requestID uint64, maxBacklog int, 
 		co.queue.add(id, k, requestID, parts)
 		co.frames = co.queue.appendChunks(co.frames)
 	}
-	if k != kindMessage && !co.writing {
+	if k != kindMessage && !co.writing && co.hasOtherCalls() {
 		// Yield so that other runnable goroutines can add their frames to the same write.
 		co.mu.Unlock()
 		runtime.Gosched()
@@ -169,6 +169,14 @@ func (co *conn) sendInStream(id byte, k kind, requestID uint64, maxBacklog int, 
 	}
 	co.flush()
 	return nil
+}
+
+// hasOtherCalls reports whether further requests or responses may be about to follow the one that is
+// being sent. Otherwise, yielding would only wake a thread.
+func (co *conn) hasOtherCalls() bool {
+	co.calls.Lock()
+	defer co.calls.Unlock()
+	return len(co.calls.pending) > 1 || co.inFlight.Load() > 0
 }
 
 // handleAck opens the window by the given number of bytes.
@@ -346,48 +354,64 @@ func (co *conn) serve(c *Cluster) error {
 		ticksPerPing = agentTicksPerPing
 	}
 	running.Go(func() { co.keepalive(ticksPerPing) })
-	for co.ctx.Err() == nil { // buffered frames are discarded after a close
+	// One read can hold several TLS records, so only the socket knows where a batch ends. No frame
+	// waits for a read, not even for the rest of a large frame behind it.
+	co.out.beforeRead = func() { co.handleBatch(c, &running) }
+	for co.ctx.Err() == nil {
 		f, err := readFrame(co.in, co.limit)
-		if err == nil {
-			co.cork()
-			err = co.acknowledge(len(f.body))
-		}
-		if err == nil {
-			err = co.handleFrame(c, f, &running)
-		}
 		if err != nil {
+			co.handleBatch(c, &running) // the frames before an invalid one
 			co.cancel(err)
+			break
 		}
-		if !co.hasFrame() {
-			co.uncork()
-		}
+		co.batch = append(co.batch, f)
 	}
 	running.Wait()
 	return context.Cause(co.ctx)
 }
 
-// hasFrame reports whether a complete frame is buffered. If not, the read loop must uncork, or
-// outgoing frames would be delayed while the rest of a large frame arrives.
-func (co *conn) hasFrame() bool {
-	if co.in.Buffered() < lengthSize {
-		return false
+// handleBatch handles the frames that have been read. Their responses share one write.
+func (co *conn) handleBatch(c *Cluster, running *sync.WaitGroup) {
+	if len(co.batch) == 0 {
+		return
 	}
-	length, _ := co.in.Peek(lengthSize)
-	return int64(co.in.Buffered()-lengthSize) >= int64(binary.BigEndian.Uint32(length))
+	deliver := func(r Receiver) {
+		for _, f := range co.batch {
+			if co.ctx.Err() != nil {
+				return // buffered frames are discarded after a close
+			}
+			err := co.acknowledge(len(f.body))
+			if err == nil {
+				err = co.handleFrame(c, r, f, running)
+			}
+			if err != nil {
+				co.cancel(err)
+			}
+		}
+	}
+	co.cork()
+	if h := c.handler.Load(); h != nil {
+		(*h).Batch(deliver)
+	} else {
+		deliver(nil)
+	}
+	co.uncork()
+	clear(co.batch)
+	co.batch = co.batch[:0]
 }
 
-// handleFrame dispatches an incoming frame. running tracks the requests passed to the Handler.
-func (co *conn) handleFrame(c *Cluster, f frame, running *sync.WaitGroup) error {
-	h := c.handler.Load()
+// handleFrame dispatches an incoming frame. running tracks the requests passed to r, which is nil
+// while there is no Handler.
+func (co *conn) handleFrame(c *Cluster, r Receiver, f frame, running *sync.WaitGroup) error {
 	switch f.kind {
 	case kindMessage:
-		if h != nil {
-			(*h).Receive(co.peer.ID, byte(f.requestID), f.body)
+		if r != nil {
+			r.Receive(co.peer.ID, byte(f.requestID), f.body)
 		}
 	case kindRequest:
 		c.requestsReceived.Add(1)
 		switch {
-		case h == nil || c.draining.Load():
+		case r == nil || c.draining.Load():
 			co.reply(frame{kindRequestRejected, f.requestID, []byte("node is starting or shutting down")})
 		case co.inFlight.Add(1) > maxInFlight:
 			co.inFlight.Add(-1)
@@ -396,7 +420,7 @@ func (co *conn) handleFrame(c *Cluster, f frame, running *sync.WaitGroup) error 
 			running.Add(1)
 			c.inFlight.Add(1)
 			requestID := f.requestID // capturing f would retain the body until the response
-			(*h).Serve(co.ctx, co.peer.ID, f.body, func(body []byte, err error) {
+			r.Serve(co.ctx, co.peer.ID, f.body, func(body []byte, err error) {
 				defer running.Done()
 				defer c.inFlight.Add(-1)
 				co.inFlight.Add(-1)
@@ -414,7 +438,7 @@ func (co *conn) handleFrame(c *Cluster, f frame, running *sync.WaitGroup) error 
 		if !complete {
 			return err
 		}
-		return co.handleFrame(c, assembled, running)
+		return co.handleFrame(c, r, assembled, running)
 	case kindAck:
 		co.handleAck(int(f.requestID))
 	case kindPing:

@@ -155,11 +155,20 @@ func decodeError(kind byte, body []byte) error {
 	return remoteError{command.ErrOutcomeUnknown, response.Message}
 }
 
+// overheadBytes is room for everything in a typical request or response but its data. The encoder
+// copies a message twice if its buffer is too small.
+const overheadBytes = 384
+
 func encodeResponse(c command.Command, r command.Result, err error) []byte {
 	if err != nil {
 		return encodeError(err)
 	}
-	return command.AppendResponse(append(make([]byte, 0, 256), responseExecuted), c, r)
+	size := int64(overheadBytes)
+	if r.Reason != command.ResponseTooLarge {
+		size += command.ResponseSize(c, r)
+	}
+	response := make([]byte, 0, size)
+	return command.AppendResponse(append(response, responseExecuted), c, r)
 }
 
 // decodeResponse is the inverse of encodeResponse. It stores the typed response in c.

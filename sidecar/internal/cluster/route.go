@@ -13,6 +13,7 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/routing"
 	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/transport"
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
+	"github.com/coatcheck/coatcheck/sidecar/internal/store"
 	"github.com/coatcheck/coatcheck/sidecar/internal/tenant"
 )
 
@@ -164,7 +165,7 @@ func (ex *Executor) forwardCommand(
 		ex.attempts.track(attempt, pendingAttempt{leader: leader, cancel: cancel})
 		defer ex.attempts.untrack(attempt)
 	}
-	request := make([]byte, 0, 256)
+	request := make([]byte, 0, overheadBytes+store.WriteSize(c))
 	nextHop := ex.routes.NextHop(leader)
 	if nextHop != leader {
 		request = command.AppendCBOR(append(request, requestRelay), &relayHeader{Leader: leader})

@@ -176,7 +176,7 @@ func decodeEnvelopeField(b, extra []byte) (envelope, error) {
 	if _, err := part.Consume(extended); err != nil {
 		return envelope{}, err
 	}
-	return decodeEnvelope(part.Raft)
+	return decodeEnvelope(part.Raft, part.SizeVT())
 }
 
 func TestEnvelope_Golden(t *testing.T) {

@@ -24,6 +24,21 @@ func TestAppendEnvelopeParts_RoundTrips(t *testing.T) {
 	}
 }
 
+func TestUnmarshalMessage_RetainsOnlyPacketThatItFills(t *testing.T) {
+	payload := randomBytes(4 << 10)
+	for otherBytes, wantAlias := range map[int]bool{100: true, 4 << 10: false} {
+		encoded := appendProto(nil, &pb.Message{Entries: []*pb.Entry{{Data: payload}}})
+		var m pb.Message
+		if err := unmarshalMessage(encoded, len(encoded)+otherBytes, &m); err != nil {
+			t.Fatal(err)
+		}
+		clear(encoded)
+		if isAlias := !slices.Equal(m.GetEntries()[0].GetData(), payload); isAlias != wantAlias {
+			t.Errorf("with %d other bytes in the packet, aliasing is %t, want %t", otherBytes, isAlias, wantAlias)
+		}
+	}
+}
+
 // startFlowTest returns the leader of group 0, and a function that writes a value to it.
 func startFlowTest(t *testing.T) (sim *simulation, leader *simNode, set func(size int) *Future) {
 	sim = newSimulation(t, 1, 3)

@@ -136,9 +136,14 @@ func appendEntryHead(b []byte, e *pb.Entry) []byte {
 	return protowire.AppendVarint(protowire.AppendTag(b, fieldEntryData, protowire.BytesType), uint64(len(e.Data)))
 }
 
-// unmarshalMessage decodes a Raft message. If it is large, the payloads of its entries alias b.
-func unmarshalMessage(b []byte, m *pb.Message) error {
-	if len(b) <= 2*maxSharedDataBytes {
+// minAliasedBytes is the size below which copying a message's payloads is cheaper than finding them.
+const minAliasedBytes = 2 << 10
+
+// unmarshalMessage decodes a Raft message from a packet of the given size. The payloads of its entries
+// alias b only if that nearly fills the packet, because the log then retains all of it.
+func unmarshalMessage(b []byte, packetSize int, m *pb.Message) error {
+	fillsPacket := len(b) >= packetSize-packetSize/8
+	if len(b) < minAliasedBytes || !fillsPacket {
 		return proto.Unmarshal(b, m)
 	}
 	entries, err := unmarshalExcept(b, m, fieldMessageEntries)
@@ -189,8 +194,8 @@ func appendField(parts [][]byte, number protowire.Number, value ...[]byte) [][]b
 	return append(append(parts, prefix), value...)
 }
 
-// decodeEnvelope decodes and validates an envelope. Only large entries alias the packet.
-func decodeEnvelope(encoded *replicapb.Envelope) (envelope, error) {
+// decodeEnvelope decodes and validates an envelope. It may alias the packet; see unmarshalMessage.
+func decodeEnvelope(encoded *replicapb.Envelope, packetSize int) (envelope, error) {
 	m := envelope{
 		Message:      new(pb.Message),
 		group:        int(encoded.Group),
@@ -200,7 +205,7 @@ func decodeEnvelope(encoded *replicapb.Envelope) (envelope, error) {
 		applied:      position{Index: encoded.AppliedIndex, Term: encoded.AppliedTerm},
 		synchronized: encoded.Synchronized,
 	}
-	err := unmarshalMessage(encoded.Message, m.Message)
+	err := unmarshalMessage(encoded.Message, packetSize, m.Message)
 	if err == nil {
 		err = m.validate()
 	}

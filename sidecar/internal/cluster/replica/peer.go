@@ -229,7 +229,7 @@ func (e *Engine) handlePacket(from uint64, packet []byte) error {
 		e.changedTick = e.ticks
 	}
 	p.lastContact = e.cfg.Clock()
-	return forEachPart(rest, func(part *replicapb.PacketPart) error { return e.handlePacketPart(from, part) })
+	return forEachPart(rest, func(part *replicapb.PacketPart) error { return e.handlePacketPart(from, part, len(packet)) })
 }
 
 func (e *Engine) handlePacketHeader(p *peer, encoded []byte) error {
@@ -264,10 +264,10 @@ func (e *Engine) belongsToOtherCluster(p *peer) bool {
 	return e.members.Exists() && p.header.ClusterUUID != "" && p.header.ClusterUUID != e.members.UUID
 }
 
-func (e *Engine) handlePacketPart(from uint64, part *replicapb.PacketPart) error {
+func (e *Engine) handlePacketPart(from uint64, part *replicapb.PacketPart, packetSize int) error {
 	switch {
 	case part.Raft != nil:
-		m, err := decodeEnvelope(part.Raft)
+		m, err := decodeEnvelope(part.Raft, packetSize)
 		if err != nil {
 			return err
 		}

@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"bytes"
 	"fmt"
 	"net/http"
 	"os"
@@ -37,12 +38,13 @@ func (n *node) awaitCLI(want string, args ...string) (output string) {
 
 const firstSegment = "journal-0000000000000001"
 
-// corruptJournal changes one byte of a stopped server's first segment, in its second half.
+// corruptJournal changes one byte in the middle of the records of a stopped server's first segment.
 func (n *node) corruptJournal() (contents []byte) {
 	segment := filepath.Join(n.dataDir(), firstSegment)
 	contents, err := os.ReadFile(segment)
 	harness.Must(n.cluster.t, err)
-	contents[len(contents)/2]++
+	unpadded := bytes.TrimRight(contents, "\x00")
+	contents[len(unpadded)/2]++
 	harness.Must(n.cluster.t, os.WriteFile(segment, contents, 0o600))
 	return contents
 }

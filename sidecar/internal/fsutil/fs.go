@@ -56,6 +56,14 @@ type File interface {
 	Sync() error
 }
 
+// SyncData is like f.Sync, but may leave out the timestamps.
+func SyncData(f File) error {
+	if file, ok := f.(*os.File); ok {
+		return platform.SyncData(file)
+	}
+	return f.Sync()
+}
+
 // OS is the operating system's file system.
 type OS struct{}
 

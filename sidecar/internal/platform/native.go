@@ -128,6 +128,27 @@ func Allocate(f File, size int64) error {
 	return err
 }
 
+// SyncData makes a file's contents and size durable, but not necessarily its timestamps.
+func SyncData(f *os.File) error {
+	raw, err := f.SyscallConn()
+	if err != nil {
+		return err
+	}
+	var syncErr error = unix.EINTR
+	err = raw.Control(func(fd uintptr) {
+		for errors.Is(syncErr, unix.EINTR) {
+			syncErr = unix.Fdatasync(int(fd))
+		}
+	})
+	if err == nil {
+		err = syncErr
+	}
+	if err != nil {
+		return &os.PathError{Op: "sync", Path: f.Name(), Err: err}
+	}
+	return nil
+}
+
 // EvictFromPageCache makes the next read of a synced file come from the disk, if possible.
 func EvictFromPageCache(f File) { _ = unix.Fadvise(int(f.Fd()), 0, 0, unix.FADV_DONTNEED) }
 

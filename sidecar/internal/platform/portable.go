@@ -145,6 +145,9 @@ func StartDependent(cmd *exec.Cmd) (wait func() error, err error) {
 	}, nil
 }
 
+// SyncData syncs the whole file, including its timestamps.
+func SyncData(f *os.File) error { return f.Sync() }
+
 // Allocate appends zeros. If they do not fit, it restores the previous size.
 func Allocate(f File, size int64) error {
 	info, err := f.Stat()

@@ -54,11 +54,12 @@ var exhaustive = check.IsExhaustive()
 
 // runCrashHistory returns the number of file operations. It simulates crashes before each of the
 // crashWindow operations that follow the start of the fault, after that step, and at the end.
-func runCrashHistory(t *testing.T, policy Fsync, fault diskFault, crashWindow int) int {
+func runCrashHistory(t *testing.T, policy Fsync, keys *Keys, fault diskFault, crashWindow int) int {
 	t.Helper()
 	r := &crashRun{t: t, fault: fault, scratch: t.TempDir()}
 	r.cfg, r.disk = newFaultyDisk(t, t.TempDir())
 	r.cfg.Fsync = policy
+	r.cfg.Keys = keys
 	r.disk.SetHook(func(op faultfs.Op) error {
 		if op.Kind == faultfs.Read {
 			return nil
@@ -125,8 +126,8 @@ func (r *crashRun) write() {
 	r.written++
 	n := r.written
 	r.mu.Unlock()
-	padding := strings.Repeat(" ", 2*faultfs.PageSize)
-	r.store.Apply(setCommand(strconv.Itoa(n%crashKeys), strconv.Itoa(n)+padding))
+	filler := strings.Repeat(" ", 2*faultfs.PageSize)
+	r.store.Apply(setCommand(strconv.Itoa(n%crashKeys), strconv.Itoa(n)+filler))
 	if r.journal.Commit() == nil {
 		r.mu.Lock()
 		r.acknowledged = n
@@ -193,7 +194,7 @@ func (r *crashRun) checkRecovery(moment string, required int, copyDisk func(dir 
 		r.t.Errorf("%s: %v", moment, err)
 		return
 	}
-	s, j, err := tryOpen(Config{Dir: r.scratch, PersistValues: true, FS: volatileFS{}})
+	s, j, err := tryOpen(Config{Dir: r.scratch, PersistValues: true, Keys: r.cfg.Keys, FS: volatileFS{}})
 	if err != nil {
 		r.t.Errorf("%s: Open() = %v", moment, err)
 		return
@@ -218,7 +219,7 @@ func (r *crashRun) checkRecovery(moment string, required int, copyDisk func(dir 
 	if r.fault.count > 0 { // the runs without faults cover this
 		return
 	}
-	if report, err := Check(r.scratch, nil); err != nil || report.Corruption != nil || report.Torn != nil {
+	if report, err := Check(r.scratch, r.cfg.Keys); err != nil || report.Corruption != nil || report.Torn != nil {
 		r.t.Errorf("%s: after recovery, Check() = %+v, %v", moment, report, err)
 	}
 }
@@ -236,7 +237,8 @@ func TestDurability_HoldsAtEveryFileOperation(t *testing.T) {
 	for i, name := range []string{EverySec: "everysec", Always: "always"} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			operations := runCrashHistory(t, Fsync(i), diskFault{}, math.MaxInt32)
+			runCrashHistory(t, Fsync(i), mustLoadKeys(t, keyA), diskFault{}, math.MaxInt32)
+			operations := runCrashHistory(t, Fsync(i), nil, diskFault{}, math.MaxInt32)
 			if operations < 60 {
 				t.Errorf("the history has only %d file operations", operations)
 			}
@@ -246,7 +248,7 @@ func TestDurability_HoldsAtEveryFileOperation(t *testing.T) {
 				}
 				for k, fault := range faults {
 					if exhaustive || n%2 == i && k == n/2%2 {
-						runCrashHistory(t, Fsync(i), fault, crashWindow)
+						runCrashHistory(t, Fsync(i), nil, fault, crashWindow)
 					}
 				}
 			}

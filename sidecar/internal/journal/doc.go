@@ -16,8 +16,8 @@
 //	DIR/RESERVE                    disk space for the next snapshot
 //
 // A [Journal] consists of a writer, which appends to the active segment, and a compactor, which
-// writes snapshots. Every startup creates a new segment. Compaction and the reserve are described
-// in docs/decisions/journal.md.
+// writes snapshots. Every startup creates a new segment. Padding, compaction and the reserve are
+// described in docs/decisions/journal.md.
 //
 // # Guarantees
 //
@@ -41,7 +41,7 @@
 //
 //   - The outcome of a write whose Commit failed is unknown.
 //   - The watermark reaches the disk up to one tick after the data. If the power fails in between,
-//     corruption of that data is mistaken for a gap.
+//     corruption of that data is mistaken for a gap, or for padding if it leaves only zeros.
 //   - The reserve needs fallocate(2), and guarantees less on a copy-on-write file system.
 //   - Durability depends on the disk honoring fsync.
 //   - Encryption does not prevent rollback: an attacker with write access can truncate a file or

@@ -28,6 +28,8 @@ import (
 // The trailer's payload is the record count. A trailer seals every snapshot and every segment but
 // the last. Salting the checksum prevents clients from forging frames inside their data.
 //
+// Up to paddingSize zeros may follow the last frame of a segment.
+//
 // The SYNCED file is overwritten in place after each fsync of a segment:
 //
 //	8 bytes  magic

@@ -200,6 +200,9 @@ func (j *Journal) load() error {
 	if err != nil {
 		return err
 	}
+	if r.last != nil {
+		j.segmentBytes -= r.last.paddingBytes // padding must not make a snapshot due
+	}
 	if r.torn != nil {
 		j.cfg.Log.Warn("dropped incomplete record at the end of the journal",
 			"file", r.torn.File, "offset", r.torn.Offset, "error", r.torn.Err, "records", r.records)

@@ -27,6 +27,11 @@ func Preflight(dir string, keys *Keys, clustered bool) error {
 	if clustered {
 		log = nopClusterLog{}
 	}
+	return d.verifyLiveJournal(keys, log)
+}
+
+// verifyLiveJournal repeats verifyUsable for as long as a daemon's changes can explain its error.
+func (d directory) verifyLiveJournal(keys *Keys, log ClusterLog) error {
 	files, err := listFiles(d, keys)
 	if err != nil {
 		return err
@@ -41,7 +46,8 @@ func Preflight(dir string, keys *Keys, clustered bool) error {
 		if files, err = listFiles(d, keys); err != nil {
 			return err
 		}
-		if slices.Equal(files.segments, previous.segments) && slices.Equal(files.snapshots, previous.snapshots) {
+		hasSameFiles := slices.Equal(files.segments, previous.segments) && slices.Equal(files.snapshots, previous.snapshots)
+		if hasSameFiles && !errors.Is(verifyErr, errFileShrank) { // sealing removes a segment's padding
 			return verifyErr
 		}
 	}

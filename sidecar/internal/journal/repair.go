@@ -212,13 +212,15 @@ func decodeCodec(file []byte, magic string, number uint64, keys *Keys) (*codec, 
 }
 
 func (r *repairer) readFrames(path string, b []byte, c *codec, synced int64) error {
+	isSegment := bytes.HasPrefix(b, []byte(segmentMagic))
 	hasGap := false
 	records := uint64(0)
 	for offset, size := headerSize, 0; offset < len(b); offset += size {
 		frame := c.cutFrame(b[offset:])
 		size = len(frame)
 		isLast := offset+size == len(b)
-		if isLast && c.isTrailer(frame) {
+		endsFrames := isLast || isSegment && isPadding(b[offset+size:])
+		if endsFrames && c.isTrailer(frame) {
 			if !hasGap && !bytes.Equal(frame, c.appendTrailer(nil, records)) { // whole records are missing
 				r.addLoss(Loss{File: path, Offset: int64(offset), Bytes: int64(size)})
 			}
@@ -235,16 +237,23 @@ func (r *repairer) readFrames(path string, b []byte, c *codec, synced int64) err
 			return errEndOfLog
 		}
 		hasGap = true
-		r.addLoss(Loss{File: path, Offset: int64(offset), Bytes: int64(size)})
 		if isLast {
+			r.addLoss(Loss{File: path, Offset: int64(offset), Bytes: measureUnpadded(b, synced) - int64(offset)})
 			return nil
 		}
+		r.addLoss(Loss{File: path, Offset: int64(offset), Bytes: int64(size)})
 	}
 	if int64(len(b)) >= synced {
 		return errEndOfLog
 	}
 	r.addLoss(Loss{File: path, Offset: int64(len(b))})
 	return nil
+}
+
+// measureUnpadded returns the length of a file without the trailing zeros beyond its synced bytes.
+func measureUnpadded(file []byte, synced int64) int64 {
+	synced = min(synced, int64(len(file)))
+	return synced + int64(len(bytes.TrimRight(file[synced:], "\x00")))
 }
 
 // cutFrame returns the intact frame at the start of b, or else the bytes up to the next one.

@@ -194,6 +194,8 @@ func (c fileSet) checkWatermark(r replayResult) *CorruptionError {
 	cause := fmt.Errorf("%w: unexpected end of file", errCorrupt)
 	if r.torn != nil {
 		cause = r.torn.Err
+	} else if r.last.paddingBytes > 0 {
+		cause = fmt.Errorf("%w: zeros in place of a record", errCorrupt)
 	}
 	return &CorruptionError{
 		c.path(segmentPrefix, r.number), r.last.offset,

@@ -11,6 +11,8 @@ import (
 // scanBufferSize is the size of the read buffer. Larger records use a separate buffer.
 const scanBufferSize = 1 << 20
 
+var errFileShrank = errors.New("the file was truncated while it was being read")
+
 // scanner reads and verifies the frames of one file.
 type scanner struct {
 	r        *bufio.Reader
@@ -21,6 +23,9 @@ type scanner struct {
 	records  uint64
 	sealed   bool   // the trailer was read
 	overflow []byte // for frames that exceed scanBufferSize
+
+	allowsPadding bool  // the file is a segment
+	paddingBytes  int64 // after the last frame; set once next has returned io.EOF
 }
 
 // readHeader returns an error wrapping errCorrupt if the file header is invalid, or ErrMissingKey
@@ -39,11 +44,12 @@ func (s *scanner) readHeader(magic string, number uint64, keys *Keys) error {
 	}
 	_, _ = s.r.Discard(headerSize)
 	s.offset, s.key = headerSize, h.key
+	s.allowsPadding = magic == segmentMagic
 	return nil
 }
 
-// next returns the next record, which is valid until the following call. It returns io.EOF at the
-// end of the file, and an error wrapping errCorrupt if the frame at offset is invalid.
+// next returns the next record, which is valid until the following call. It returns io.EOF after
+// the last frame, and an error wrapping errCorrupt if the frame at offset is invalid.
 func (s *scanner) next() ([]byte, error) {
 	remaining := s.size - s.offset
 	if remaining == 0 {
@@ -58,7 +64,7 @@ func (s *scanner) next() ([]byte, error) {
 	}
 	f, err := decodeFrameHeader(b, remaining)
 	if err != nil {
-		return nil, err
+		return nil, s.endAtPadding(err)
 	}
 	if b, err = s.consume(f.headerSize + int(f.payloadSize)); err != nil {
 		return nil, err
@@ -79,10 +85,28 @@ func (s *scanner) next() ([]byte, error) {
 	return record, nil
 }
 
+// endAtPadding returns io.EOF if the rest of the file is padding, and corruption otherwise. Zeroed
+// records look the same, so the caller must check the offset against the watermark.
+func (s *scanner) endAtPadding(corruption error) error {
+	remaining := s.size - s.offset
+	if !s.allowsPadding || remaining > paddingSize {
+		return corruption
+	}
+	rest, err := s.peek(remaining)
+	if err != nil {
+		return err
+	}
+	if !isPadding(rest) {
+		return corruption
+	}
+	s.paddingBytes = remaining
+	return io.EOF
+}
+
 func (s *scanner) peek(size int64) ([]byte, error) {
 	b, err := s.r.Peek(int(size))
 	if errors.Is(err, io.EOF) {
-		err = io.ErrUnexpectedEOF // the file was truncated concurrently
+		err = errFileShrank
 	}
 	return b, err
 }
@@ -109,7 +133,8 @@ func (s *scanner) verifyTrailer(payload []byte, size int64) error {
 	s.sealed = true
 	s.offset += size
 	if s.offset != s.size {
-		return fmt.Errorf("%w: unexpected data after the trailer", errCorrupt)
+		// A power failure can keep the trailer, but undo the truncation that preceded it.
+		return s.endAtPadding(fmt.Errorf("%w: unexpected data after the trailer", errCorrupt))
 	}
 	return io.EOF
 }

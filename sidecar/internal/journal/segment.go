@@ -22,13 +22,15 @@ var errFsync = errors.New("fsync failed")
 // segment is an append-only journal file. Only sync is safe for concurrent use.
 type segment struct {
 	file         fsutil.File // nil while creation is deferred
+	dir          directory
 	metrics      *Metrics
 	watermark    *watermark
 	codec        *codec
 	number       uint64
 	size         atomic.Int64 // length of the valid prefix
 	records      uint64
-	dirtyTail    bool   // the file may extend past size
+	paddingEnd   int64  // upper bound for the end of the padding; see renewPadding
+	dirtyTail    bool   // the bytes past size must be removed before the next write
 	wasTruncated bool   // a failed write was rolled back
 	frames       []byte // reusable encoding buffer
 }
@@ -46,7 +48,7 @@ func (w *writer) createSegment(number uint64) (*segment, error) {
 	if err != nil {
 		return nil, err
 	}
-	s := &segment{file: f, metrics: w.cfg.Metrics, watermark: w.watermark, codec: c, number: number}
+	s := &segment{file: f, dir: w.dir, metrics: w.cfg.Metrics, watermark: w.watermark, codec: c, number: number}
 	_, err = f.Write(h.encode(segmentMagic))
 	if err == nil {
 		err = w.dir.sync()
@@ -64,11 +66,16 @@ func (w *writer) createSegment(number uint64) (*segment, error) {
 
 func (s *segment) isCreated() bool { return s.file != nil }
 
-// append writes length-prefixed records and returns the number of bytes added to the file. On
-// error, the valid prefix includes none of them.
+// append writes length-prefixed records and returns the number of bytes added to the valid prefix.
+// On error, it includes none of them.
 func (s *segment) append(records recordQueue, sync bool) (int, error) {
 	if err := s.truncateTail(); err != nil {
 		return 0, err
+	}
+	if sync {
+		if err := s.renewPadding(records.size); err != nil {
+			return 0, err
+		}
 	}
 	var count uint64
 	written := 0
@@ -107,13 +114,18 @@ func (s *segment) write(frames []byte) error {
 	s.metrics.writing.start()
 	defer s.metrics.writing.stop()
 	if _, err := s.file.Write(frames); err != nil {
-		s.dirtyTail = true
-		s.wasTruncated = true
-		s.metrics.failures.WithLabelValues("write").Inc()
-		return errors.Join(err, s.truncateTail())
+		return s.rollBackWrite(err)
 	}
 	s.metrics.written.Add(float64(len(frames)))
 	return nil
+}
+
+// rollBackWrite removes what a failed write has left, along with the padding, and returns its cause.
+func (s *segment) rollBackWrite(cause error) error {
+	s.dirtyTail = true
+	s.wasTruncated = true
+	s.metrics.failures.WithLabelValues("write").Inc()
+	return errors.Join(cause, s.truncateTail())
 }
 
 // truncateTail removes any bytes after the valid prefix.
@@ -132,8 +144,11 @@ func (s *segment) truncateTail() error {
 	return nil
 }
 
-// seal appends the trailer. Nothing may be appended afterwards.
+// seal replaces the padding with the trailer. Nothing may be appended afterwards.
 func (s *segment) seal() error {
+	if s.paddingEnd > s.size.Load() {
+		s.dirtyTail = true
+	}
 	if err := s.truncateTail(); err != nil {
 		return err
 	}
@@ -156,7 +171,7 @@ func (s *segment) sync() error {
 	start, size := time.Now(), s.size.Load()
 	s.metrics.syncing.start()
 	defer s.metrics.syncing.stop()
-	if err := s.file.Sync(); err != nil {
+	if err := fsutil.SyncData(s.file); err != nil {
 		s.metrics.failures.WithLabelValues("fsync").Inc()
 		return fmt.Errorf("%w: %w", errFsync, err)
 	}

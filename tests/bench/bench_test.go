@@ -114,7 +114,7 @@ redis.session.lock_wait_time = 2000
 redis.session.lock_expire = 60`
 
 // commonIni applies to all backends. The redis and memcached extensions depend on igbinary and
-// msgpack, and Laravel on ctype and mbstring.
+// msgpack.
 const commonIni = `
 zend_extension = opcache.so
 extension = igbinary.so
@@ -122,8 +122,6 @@ extension = msgpack.so
 extension = redis.so
 extension = memcached.so
 extension = apcu.so
-extension = ctype.so
-extension = mbstring.so
 extension = EXTENSION
 apc.enable_cli = 1
 coatcheck.socket = COATCHECK
@@ -163,6 +161,7 @@ log_level = 'warn'
 		harness.Must(t, os.Chmod(path, 0o777))
 	}
 	harness.Must(t, os.CopyFS(e.docroot, os.DirFS("www")))
+	harness.Must(t, os.CopyFS(e.docroot+"/composer", os.DirFS(harness.Root+"/composer")))
 	placeholders := strings.NewReplacer("COATCHECK", e.daemon.Socket(), "REDIS", e.redis,
 		"AOF", e.redisAOF, "TMPFS", tmpfs, "MEMCACHED", e.memcached, "EXTENSION", harness.Extension)
 	for _, b := range backends {

@@ -7,7 +7,6 @@ import (
 	"io"
 	"net/http"
 	"net/http/httptest"
-	"os"
 	"slices"
 	"strconv"
 	"strings"
@@ -96,7 +95,9 @@ func (e *environment) runSessionSuite() {
 		description: "a php-fpm page that only changes its session, requested by one client",
 		metric:      "median, us",
 		baseline:    redisLocked,
-		measure:     e.measurePage,
+		measure: func(b backend, duration time.Duration) (sample, error) {
+			return e.measurePage(b, duration, "session.php")
+		},
 	}, append(e.backends, e.startPurePHPPool()))
 	e.runLaravelBenchmarks()
 }
@@ -104,7 +105,6 @@ func (e *environment) runSessionSuite() {
 // startPurePHPPool starts a pool without the extension, whose pages load the Composer handler.
 func (e *environment) startPurePHPPool() backend {
 	b := backend{name: "coatcheck, pure PHP", locks: true, dir: harness.NewDir(e.t)}
-	harness.Must(e.t, os.CopyFS(e.docroot+"/composer", os.DirFS(harness.Root+"/composer")))
 	harness.StartPool(e.t, b.dir, harness.PoolConfig{Workers: workers, Docroot: e.docroot, Ini: []string{
 		"zend_extension = opcache.so",
 		"opcache.file_update_protection = 0",
@@ -114,35 +114,54 @@ func (e *environment) startPurePHPPool() backend {
 	return b
 }
 
-func (e *environment) measurePage(b backend, duration time.Duration) (total sample, err error) {
+func (e *environment) measurePage(b backend, duration time.Duration, script string) (total sample, err error) {
+	const idLength = 40 // Laravel rejects any other
 	c := e.newFPMClient(b)
-	id := rand.Text()
+	id := (rand.Text() + rand.Text())[:idLength]
 	for start := time.Now(); time.Since(start) < duration; {
-		c.timeRequest(&total, id, "session.php")
+		c.timeRequest(&total, id, script)
 	}
 	total.value = quantile(total.latencies, 0.5).Seconds() * 1e6
-	total.lost, err = c.countLostUpdates(total.done, "session.php", id)
+	total.lost, err = c.countLostUpdates(total.done, script, id)
 	return total, err
 }
 
-// runLaravelBenchmarks compares Laravel's session drivers. Both run with coatcheck's php.ini.
+// runLaravelBenchmarks compares an application that has the package and the extension with one that
+// has neither and uses Laravel's Redis driver.
 func (e *environment) runLaravelBenchmarks() {
 	const redisDriver = "redis"
-	sockets := map[string]string{coatcheck: e.daemon.Socket(), redisDriver: e.redis}
-	drivers := []backend{{name: coatcheck, dir: e.backends[0].dir}, {name: redisDriver, dir: e.backends[0].dir}}
+	drivers := []backend{
+		e.startLaravelPool(coatcheck, e.daemon.Socket(), harness.Extension),
+		e.startLaravelPool(redisDriver, e.redis, "igbinary", "redis"),
+	}
 	for _, kib := range []int{4, 100} {
 		for _, storage := range []string{"plain", "encrypted"} {
 			e.runBenchmark(benchmark{
 				name:        fmt.Sprintf("laravel, %d KiB, %s", kib, storage),
-				description: "booting an application, a request that changes its session, and terminating, in one PHP process",
+				description: "a minimal application under php-fpm that changes its session, requested by one client",
 				metric:      "median, us",
 				baseline:    redisDriver,
 				measure: func(b backend, duration time.Duration) (sample, error) {
-					return b.measureScript(duration, "laravel.php", b.name, sockets[b.name], kib, storage)
+					return e.measurePage(b, duration, fmt.Sprintf("laravel.php?kib=%d&storage=%s", kib, storage))
 				},
 			}, drivers)
 		}
 	}
+}
+
+// startLaravelPool starts a pool for a session driver. It has a single worker, so that work after the
+// response delays the next request and is measured too.
+func (e *environment) startLaravelPool(driver, socket string, extensions ...string) backend {
+	b := backend{name: driver, dir: harness.NewDir(e.t)}
+	ini := []string{"zend_extension = opcache.so", "opcache.file_update_protection = 0", "extension = ctype", "extension = mbstring"}
+	for _, extension := range extensions {
+		ini = append(ini, "extension = "+extension)
+	}
+	harness.StartPool(e.t, b.dir, harness.PoolConfig{
+		Workers: 1, Docroot: e.docroot, Ini: ini,
+		Conf: []string{"env[BENCH_DRIVER] = " + driver, "env[BENCH_SOCKET] = " + socket},
+	})
+	return b
 }
 
 // measureScript runs a script that repeats an operation and reports the latency of each iteration.

@@ -4,15 +4,7 @@
 
 declare(strict_types=1);
 
-spl_autoload_register(static function (string $class): void {
-    $path = strtr($class, [
-        'Coatcheck\\Session\\' => 'session-handler/src/',
-        'Coatcheck\\Client\\' => 'client/src/',
-        'Coatcheck\\' => 'client/polyfill/',
-        '\\' => '/',
-    ]);
-    require __DIR__ . "/composer/$path.php";
-});
+require __DIR__ . '/autoload.php';
 require __DIR__ . '/composer/session-handler/src/functions.php';
 
 Coatcheck\Session\register();

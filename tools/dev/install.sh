@@ -13,7 +13,7 @@ cd "$(dirname "$0")/../.."
 
 readonly GOLANGCI_LINT_VERSION=2.12.2 ACTIONLINT_VERSION=1.7.12
 readonly KUBERNETES_VERSION=1.34.3 HELM_VERSION=4.2.0 ETCD_VERSION=3.4.16 COREDNS_VERSION=1.8.4
-readonly ZIG_VERSION=0.15.2
+readonly ZIG_VERSION=0.15.2 VALKEY_VERSION=9.1.0
 readonly OPTIONAL_GROUPS='test lint valgrind browser alerts databases'
 readonly cache="${XDG_CACHE_HOME:-$HOME/.cache}/coatcheck"
 
@@ -291,6 +291,9 @@ if has_word kubernetes "$*"; then
     install_conda_packages kubernetes \
         "kubernetes-server==$KUBERNETES_VERSION" "kubernetes-node==$KUBERNETES_VERSION" "kubernetes-client==$KUBERNETES_VERSION" \
         "kubernetes-helm==$HELM_VERSION" "etcd==$ETCD_VERSION" "coredns==$COREDNS_VERSION"
+fi
+if has_word bench-cluster "$*"; then
+    install_conda_packages bench-cluster "etcd==$ETCD_VERSION" "valkey-server==$VALKEY_VERSION"
 fi
 if has_word portable "$*"; then
     install_conda_packages zig "zig==$ZIG_VERSION"

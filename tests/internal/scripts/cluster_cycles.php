@@ -43,6 +43,20 @@ function measureReads(object $target, ?Redis $redis, int $count): array
     return $latencies;
 }
 
+/** Checks with the server that session_start() takes a lock, or none if phpredis is not to lock. */
+function checkLocking(object $target, ?Redis $redis): void
+{
+    session_id($target->Session);
+    session_start();
+    $isAsConfigured = $redis === null
+        ? coatcheck_session_info()['locked']
+        : (bool) $redis->exists("PHPREDIS_SESSION:{$target->Session}_LOCK") === $target->Locks;
+    session_abort();
+    if (!$isAsConfigured) {
+        throw new RuntimeException("$target->Socket does not lock sessions as configured");
+    }
+}
+
 $blob = base64_encode(random_bytes(3072));
 $counts = [];
 while (($line = fgets(STDIN)) !== false) {
@@ -68,6 +82,9 @@ while (($line = fgets(STDIN)) !== false) {
     if ($target->ReadAndClose) {
         fwrite(STDOUT, json_encode(measureReads($target, $redis, $counts[$target->Session])) . "\n");
         continue;
+    }
+    if (!isset($counts[$target->Session])) {
+        checkLocking($target, $redis);
     }
     for ($latencies = []; ($start = hrtime(true)) < $target->End;) {
         session_id($id = $target->Session);

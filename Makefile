@@ -10,7 +10,7 @@ TEST =
 export PATH := $(CURDIR)/bin/toolchain:$(PATH)
 
 .DEFAULT_GOAL := help
-.PHONY: help run test test-all lint fmt docs bench bench-sentinel build ext deb composer-archives release clean
+.PHONY: help run test test-all lint fmt docs bench bench-cluster bench-sentinel build ext deb composer-archives release clean
 
 help: ## List the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-17s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -62,6 +62,11 @@ bench: ## Benchmark against phpredis, Redis, memcached and files (30 minutes)
 	tests/bench/run.sh -suite values
 	tests/bench/run.sh -suite near-cache
 	tests/bench/run.sh -suite memory
+
+bench-cluster: ## Compare a cluster with Redis, etcd and Valkey (needs root and micromamba; 5 minutes)
+	tools/dev/install.sh build bench bench-cluster
+	$(MAKE) ext
+	$(GO) test -run '^$$' -bench AgentVersusRedis -benchtime $${BENCH_ROUNDS:-15}x ./tests/cluster
 
 bench-sentinel: ## Compare a failover with that of Redis with Sentinel (needs root; 15 minutes)
 	tools/dev/install.sh build test

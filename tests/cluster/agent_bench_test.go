@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"net"
 	"os"
+	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
@@ -11,58 +12,107 @@ import (
 	"time"
 
 	"github.com/coatcheck/coatcheck/tests/internal/harness"
+	"github.com/coatcheck/coatcheck/tools/dev/check"
 )
 
-// startLink starts a proxy on listen that delays the connections to target, and returns its address.
-func startLink(b *testing.B, listen, target string, linkDelay time.Duration) string {
+// maxAgentClients is the highest number of concurrent clients in BenchmarkAgentVersusRedis.
+const maxAgentClients = 16
+
+// testbed describes the disks and the network that all stores of a comparison run on.
+type testbed struct {
+	name         string
+	ext4Features string        // the argument of mkfs.ext4 -O
+	linkDelay    time.Duration // added to every link between hosts, in each direction
+	fsyncDelay   time.Duration // added to every fsync
+}
+
+// mountDisk mounts a new loop device on dir.
+func (bed testbed) mountDisk(b *testing.B, dir string) {
 	b.Helper()
-	l, err := net.Listen("tcp", listen)
+	// Lazy initialization would write to the disk during the measurement.
+	harness.MountDiskAt(b, dir, 2<<30, "-O", bed.ext4Features, "-E", "lazy_itable_init=0")
+	harness.Must(b, os.Chmod(dir, 0o700))
+}
+
+// startLink returns the address at which other hosts reach target: that of a new proxy if the links
+// have a delay, and otherwise target itself.
+func (bed testbed) startLink(b *testing.B, target string) string {
+	b.Helper()
+	if bed.linkDelay == 0 {
+		return target
+	}
+	l, err := net.Listen("tcp", "127.0.0.1:0")
 	harness.Must(b, err)
-	harness.ServeDelayed(b, l, linkDelay, func() (net.Conn, error) { return net.Dial("tcp", target) })
+	harness.ServeDelayed(b, l, bed.linkDelay, func() (net.Conn, error) { return net.Dial("tcp", target) })
 	return l.Addr().String()
 }
 
-// BenchmarkAgentVersusRedis compares an agent of three servers with phpredis and a replicated Redis
-// on other hosts. Every link between hosts has the same delay.
-func BenchmarkAgentVersusRedis(b *testing.B) {
-	for _, delays := range []struct{ link, fsync time.Duration }{{}, {link: ms}, {link: ms, fsync: 5 * ms}} {
-		name := fmt.Sprintf("link+%v,fsync+%v", delays.link, delays.fsync)
-		b.Run(name, func(b *testing.B) { compareAgentWithRedis(b, delays.link, delays.fsync) })
+// startAgent starts three servers and an agent from a daemon binary.
+func (bed testbed) startAgent(b *testing.B, program string) (*node, benchTarget) {
+	b.Helper()
+	links := make(map[*node]string)
+	cl := startCluster(b, config{
+		agents: 1, program: program, fsyncDelay: bed.fsyncDelay,
+		peerAdvertise: func(n *node) string { return links[n] },
+		beforeStart: func(n *node) {
+			if n.role == roleServer {
+				bed.mountDisk(b, n.dataDir())
+				links[n] = bed.startLink(b, n.peerAddress())
+			}
+		},
+	})
+	agent := cl.agents[0]
+	return agent, benchTarget{
+		name: filepath.Base(program) + ", agent", Handler: "coatcheck", Socket: agent.Socket(),
+		sessions: generateSessionIDs(nil), pids: listPIDs(cl.nodes...),
 	}
 }
 
-// compareAgentWithRedis delays each link by linkDelay in each direction. Without a delay, it uses no proxy.
-func compareAgentWithRedis(b *testing.B, linkDelay, fsyncDelay time.Duration) {
+// BenchmarkAgentVersusRedis compares an agent of three servers with a replicated Redis, and with etcd
+// and Valkey, which also sync a quorum. BENCH_OLD=FILE adds another daemon binary.
+// docs/internals/performance.md describes the method.
+func BenchmarkAgentVersusRedis(b *testing.B) {
+	check.RequireRoot(b, "mount loop devices")
+	for _, bed := range []testbed{
+		{name: "journaled", ext4Features: "has_journal"},
+		{name: "no_journal", ext4Features: "^has_journal"},
+		{name: "link_delay", ext4Features: "has_journal", linkDelay: ms},
+		{name: "slow_fsync", ext4Features: "has_journal", linkDelay: ms, fsyncDelay: 5 * ms},
+	} {
+		b.Run(bed.name, bed.compareStores)
+	}
+}
+
+func (bed testbed) compareStores(b *testing.B) {
+	quorumTargets := []benchTarget{bed.startEtcd(b), bed.startValkey(b)}
 	var redisAddress string
-	redis, _ := startReplicatedRedis(b, func(primary string) string {
-		redisAddress = primary
-		if linkDelay > 0 {
-			redisAddress = startLink(b, "127.0.0.1:0", primary, linkDelay)
-		}
+	redis, _, redisPIDs := startReplicatedRedis(b, func(primary string) string {
+		redisAddress = bed.startLink(b, primary)
 		return redisAddress
 	})
-	cfg := config{agents: 1, fsyncDelay: fsyncDelay}
-	if linkDelay > 0 {
-		cfg.peerAdvertise = func(n *node) string { return n.address + ":7948" }
-		cfg.beforeStart = func(n *node) { startLink(b, cfg.peerAdvertise(n), n.peerAddress(), linkDelay) }
+	agent, agentTarget := bed.startAgent(b, harness.Binary)
+	targets := append(listRedisTargets(redisAddress, redisPIDs), agentTarget)
+	for _, program := range listDaemonBinaries()[1:] {
+		_, target := bed.startAgent(b, program)
+		targets = append(targets, target)
 	}
-	agent := startCluster(b, cfg).agents[0]
-	agentTarget := benchTarget{name: "agent", Handler: "coatcheck", Socket: agent.Socket(), sessions: generateSessionIDs(nil)}
-	targets := append(listRedisTargets(redisAddress), agentTarget)
 	var workers []worker
-	for _, clients := range []int{1, 16} {
-		for len(workers) < clients {
-			workers = append(workers, startWorker(b))
-		}
-		b.Run(fmt.Sprint("cycle/", clients), func(b *testing.B) { compareTargets(b, targets, workers) })
+	for range maxAgentClients {
+		workers = append(workers, startWorker(b))
+	}
+	writers := slices.Concat(targets, quorumTargets)
+	for _, clients := range []int{1, maxAgentClients} {
+		b.Run(fmt.Sprint("cycle/", clients), func(b *testing.B) { compareTargets(b, writers, workers[:clients]) })
 	}
 
-	readers := slices.Clone(targets)
-	for i := range readers {
-		readers[i].run(b, workers[:1], 100*ms) // creates the session
-		readers[i].ReadAndClose = true
-	}
-	b.Run("read_and_close", func(b *testing.B) { compareTargets(b, readers, workers[:1]) })
+	b.Run("read_and_close", func(b *testing.B) {
+		readers := slices.Clone(targets)
+		for i := range readers {
+			readers[i].run(b, workers[:1], 100*ms) // creates the session
+			readers[i].ReadAndClose = true
+		}
+		compareTargets(b, readers, workers[:1])
+	})
 
 	var keys []string
 	for i := range 100 {
@@ -106,7 +156,7 @@ func measureIdleCost(b *testing.B, title string, period time.Duration, roles map
 	before := make(map[*node]time.Duration)
 	for _, nodes := range roles {
 		for _, n := range nodes {
-			before[n] = readCPUTime(b, n)
+			before[n] = readCPUTime(b, n.PID())
 		}
 	}
 	time.Sleep(period) // the measurement itself
@@ -114,21 +164,23 @@ func measureIdleCost(b *testing.B, title string, period time.Duration, roles map
 		var cpu time.Duration
 		var rss int64
 		for _, n := range nodes {
-			cpu = max(cpu, readCPUTime(b, n)-before[n])
+			cpu = max(cpu, readCPUTime(b, n.PID())-before[n])
 			rss = max(rss, n.RSS())
 		}
 		fmt.Printf("%s: %s: %.2f %% of a core, %.1f MiB\n", title, role, 100*cpu.Seconds()/period.Seconds(), float64(rss)/(1<<20))
 	}
 }
 
-// readCPUTime returns the user and system time of a daemon, in steps of 10 ms.
-func readCPUTime(b *testing.B, n *node) (total time.Duration) {
-	stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", n.PID()))
-	harness.Must(b, err)
-	for _, field := range strings.Fields(string(stat))[13:15] {
-		ticks, err := strconv.Atoi(field)
+// readCPUTime returns the user and system time of the processes, in steps of 10 ms.
+func readCPUTime(b *testing.B, pids ...int) (total time.Duration) {
+	for _, pid := range pids {
+		stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
 		harness.Must(b, err)
-		total += time.Duration(ticks) * 10 * time.Millisecond
+		for _, field := range strings.Fields(string(stat))[13:15] {
+			ticks, err := strconv.Atoi(field)
+			harness.Must(b, err)
+			total += time.Duration(ticks) * 10 * time.Millisecond
+		}
 	}
 	return total
 }

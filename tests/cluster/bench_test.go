@@ -34,10 +34,13 @@ type benchTarget struct {
 	// These configure phpredis. With WaitsForReplica, WAIT 1 follows the lock and the write, so that
 	// both survive a node failure, as they do in a cluster.
 	Locks, WaitsForReplica bool
+
+	pids    []int          // the processes whose CPU time is reported
+	clients []*cycleClient // if set, these run the cycles instead of the PHP workers
 }
 
 // listRedisTargets returns the configurations of phpredis, with the baseline first.
-func listRedisTargets(socket string) []benchTarget {
+func listRedisTargets(socket string, pids []int) []benchTarget {
 	targets := []benchTarget{
 		{name: "phpredis, lock", Locks: true},
 		{name: "phpredis, no lock"},
@@ -46,14 +49,31 @@ func listRedisTargets(socket string) []benchTarget {
 	for i := range targets {
 		targets[i].Handler = "redis"
 		targets[i].Socket = socket
+		targets[i].pids = pids
 		targets[i].sessions = generateSessionIDs(nil)
 	}
 	return targets
 }
 
+// startServer starts a server of another store, at the same priority as the daemons.
+func startServer(b *testing.B, command ...string) *harness.Process {
+	b.Helper()
+	command = append(priorityCommand(), command...)
+	server := harness.StartProcess(b, filepath.Join(harness.NewDir(b), "server.log"), exec.Command(command[0], command[1:]...))
+	b.Cleanup(server.Kill) // a graceful stop would wait for the other servers
+	return server
+}
+
+func listPIDs(nodes ...*node) (pids []int) {
+	for _, n := range nodes {
+		pids = append(pids, n.PID())
+	}
+	return pids
+}
+
 // startReplicatedRedis starts a Redis primary and replica without persistence, and connects to the
 // primary. link maps the primary's TCP address to the one that the replica connects to.
-func startReplicatedRedis(b *testing.B, link func(primary string) string) (r *harness.Redis, socket string) {
+func startReplicatedRedis(b *testing.B, link func(primary string) string) (r *harness.Redis, socket string, pids []int) {
 	b.Helper()
 	dir := harness.NewDir(b)
 	socket = filepath.Join(dir, "redis.sock")
@@ -63,10 +83,11 @@ func startReplicatedRedis(b *testing.B, link func(primary string) string) (r *ha
 		port := l.Addr().(*net.TCPAddr).Port
 		l.Close()
 		args = append([]string{
-			"--bind", "127.0.0.1", "--port", strconv.Itoa(port), "--save", "",
+			check.RequireProgram(b, "redis-server"), "--bind", "127.0.0.1", "--port", strconv.Itoa(port), "--save", "",
 			"--appendonly", "no", "--dir", dir, "--dbfilename", name, "--repl-diskless-sync-delay", "0",
 		}, args...)
-		harness.StartProcess(b, filepath.Join(dir, name+".log"), exec.Command(check.RequireProgram(b, "redis-server"), args...))
+		server := startServer(b, args...)
+		pids = append(pids, server.PID())
 		return port
 	}
 	port := start("main", "--unixsocket", socket)
@@ -82,7 +103,7 @@ func startReplicatedRedis(b *testing.B, link func(primary string) string) (r *ha
 		reply := r.DoString("WAIT", "1", "100")
 		return reply == ":1", reply
 	})
-	return r, socket
+	return r, socket, pids
 }
 
 // generateSessionIDs returns one random ID per client, filtered by accept unless it is nil.
@@ -105,10 +126,11 @@ func startTargets(b *testing.B, program string) []benchTarget {
 	sessionsLedBy := func(local bool) []string {
 		return generateSessionIDs(func(id string) bool { return (cl.leaderOf(id) == n) == local })
 	}
+	pids := listPIDs(cl.nodes...)
 	return []benchTarget{
-		{name: name + ", standalone", Handler: "coatcheck", Socket: standalone.Socket(), sessions: generateSessionIDs(nil)},
-		{name: name + ", local leader", Handler: "coatcheck", Socket: n.Socket(), sessions: sessionsLedBy(true)},
-		{name: name + ", remote leader", Handler: "coatcheck", Socket: n.Socket(), sessions: sessionsLedBy(false)},
+		{name: name + ", standalone", Handler: "coatcheck", Socket: standalone.Socket(), sessions: generateSessionIDs(nil), pids: listPIDs(standalone)},
+		{name: name + ", local leader", Handler: "coatcheck", Socket: n.Socket(), sessions: sessionsLedBy(true), pids: pids},
+		{name: name + ", remote leader", Handler: "coatcheck", Socket: n.Socket(), sessions: sessionsLedBy(false), pids: pids},
 	}
 }
 
@@ -141,6 +163,9 @@ func startWorker(b *testing.B) worker {
 // run has each worker cycle on its own session for the given duration, and returns all latencies.
 func (t benchTarget) run(b *testing.B, workers []worker, duration time.Duration) (latencies []time.Duration) {
 	b.Helper()
+	if t.clients != nil {
+		return runCycleClients(b, t.clients[:len(workers)], duration)
+	}
 	t.End = monotonic() + duration
 	for i, w := range workers {
 		t.Session = t.sessions[i]
@@ -156,13 +181,18 @@ func (t benchTarget) run(b *testing.B, workers []worker, duration time.Duration)
 
 func median[T any](sorted []T) T { return sorted[len(sorted)/2] }
 
+// listDaemonBinaries returns the current build, followed by those in BENCH_OLD.
+func listDaemonBinaries() []string {
+	return append([]string{harness.Binary}, strings.Fields(os.Getenv("BENCH_OLD"))...)
+}
+
 // BenchmarkVersusRedis compares the locked session cycle with phpredis on a Redis with one replica.
 // Targets are interleaved so that background load affects them equally. BENCH_OLD=FILE
 // adds another daemon binary.
 func BenchmarkVersusRedis(b *testing.B) {
-	redis, socket := startReplicatedRedis(b, func(primary string) string { return primary })
-	targets := listRedisTargets(socket)
-	for _, program := range append([]string{harness.Binary}, strings.Fields(os.Getenv("BENCH_OLD"))...) {
+	redis, socket, pids := startReplicatedRedis(b, func(primary string) string { return primary })
+	targets := listRedisTargets(socket, pids)
+	for _, program := range listDaemonBinaries() {
 		targets = append(targets, startTargets(b, program)...)
 	}
 	var workers []worker
@@ -182,17 +212,32 @@ func BenchmarkVersusRedis(b *testing.B) {
 // compareTargets measures the targets interleaved, and prints their latencies relative to the first.
 func compareTargets(b *testing.B, targets []benchTarget, workers []worker) {
 	const duration = 200 * time.Millisecond
-	latencies := make([][]time.Duration, len(targets))
+	for _, t := range targets {
+		t.run(b, workers, duration) // connects and warms up
+	}
+	results := make([]struct {
+		latencies    []time.Duration
+		elapsed, cpu time.Duration
+	}, len(targets))
 	for b.Loop() {
 		for i, t := range targets {
-			latencies[i] = append(latencies[i], t.run(b, workers, duration)...)
+			cpuBefore := readCPUTime(b, t.pids...)
+			start := time.Now()
+			latencies := t.run(b, workers, duration)
+			results[i].elapsed += time.Since(start)
+			results[i].cpu += readCPUTime(b, t.pids...) - cpuBefore
+			results[i].latencies = append(results[i].latencies, latencies...)
 		}
 	}
-	fmt.Printf("%2d clients %36s %9s %9s %6s\n", len(workers), "cycles/s", "p50 us", "p99 us", "ratio")
-	for i, times := range latencies {
-		slices.Sort(times)
-		fmt.Printf("%-38s %8.0f %9d %9d %6.2f\n", targets[i].name, float64(len(times))/duration.Seconds()/float64(b.N),
-			median(times).Microseconds(), times[len(times)*99/100].Microseconds(),
-			float64(median(times))/float64(median(latencies[0])))
+	fmt.Printf("\n%s\n%47s %9s %9s %9s %13s\n", b.Name(), "cycles/s", "p50 us", "p99 us", "p50 ratio", "CPU us/cycle")
+	for i, r := range results {
+		cycles := len(r.latencies)
+		if cycles == 0 {
+			b.Fatalf("%s completed no cycle", targets[i].name)
+		}
+		slices.Sort(r.latencies)
+		fmt.Printf("%-38s %8.0f %9d %9d %9.2f %13d\n", targets[i].name, float64(cycles)/r.elapsed.Seconds(),
+			median(r.latencies).Microseconds(), r.latencies[cycles*99/100].Microseconds(),
+			float64(median(r.latencies))/float64(median(results[0].latencies)), r.cpu.Microseconds()/int64(cycles))
 	}
 }

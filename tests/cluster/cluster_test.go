@@ -179,6 +179,18 @@ func priorityCommand() []string {
 	return []string{"nice", "-n", "-10"}
 }
 
+// fsyncDelayCommand returns the command prefix that adds a delay, if any, to every fsync of a process.
+func fsyncDelayCommand(t testing.TB, delay time.Duration) []string {
+	if delay == 0 {
+		return nil
+	}
+	// With -D, the process keeps the PID. With seccomp, other system calls are not slowed down.
+	return []string{
+		check.RequireProgram(t, "strace"), "-D", "-f", "--seccomp-bpf", "-o", "/dev/null",
+		"-e", "trace=fsync,fdatasync", "-e", fmt.Sprintf("inject=fsync,fdatasync:delay_enter=%dus", delay.Microseconds()),
+	}
+}
+
 // shortProbation lets leadership return to a server soon after each fault.
 const shortProbation = 500 * time.Millisecond
 
@@ -187,10 +199,8 @@ func (n *node) start() {
 	cl := n.cluster
 	cl.t.Helper()
 	n.Wrapper = append(priorityCommand(), n.netnsCommand()...)
-	if delay := cl.config.fsyncDelay; delay > 0 && n.role == roleServer {
-		// With -D, the daemon keeps the PID. With seccomp, other system calls are not slowed down.
-		n.Wrapper = append(n.Wrapper, check.RequireProgram(cl.t, "strace"), "-D", "-f", "--seccomp-bpf", "-o", "/dev/null",
-			"-e", "trace=fsync,fdatasync", "-e", fmt.Sprintf("inject=fsync,fdatasync:delay_enter=%dus", delay.Microseconds()))
+	if n.role == roleServer {
+		n.Wrapper = append(n.Wrapper, fsyncDelayCommand(cl.t, cl.config.fsyncDelay)...)
 	}
 	n.Binary = cmp.Or(n.Binary, cl.config.program)
 	n.Settings = "socket_mode = '0666'\nresp = 'unix:DIR/resp'\n"

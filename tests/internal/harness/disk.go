@@ -5,6 +5,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -28,12 +29,12 @@ func MountDisk(t testing.TB, size int64) string {
 }
 
 // MountDiskAt mounts a new disk of size bytes on dir for the duration of the test. It requires root.
-func MountDiskAt(t testing.TB, dir string, size int64) *Disk {
+func MountDiskAt(t testing.TB, dir string, size int64, mkfsOptions ...string) *Disk {
 	t.Helper()
 	imageDir, err := filepath.EvalSymlinks(NewDir(t)) // the kernel reports the resolved path
 	Must(t, err)
 	d := &Disk{t: t, image: filepath.Join(imageDir, "disk.img"), dir: dir}
-	d.run("mkfs.ext4", "-q", "-m", "0", d.image, fmt.Sprint(size>>10, "k"))
+	d.run("mkfs.ext4", slices.Concat(mkfsOptions, []string{"-q", "-m", "0", d.image, fmt.Sprint(size>>10, "k")})...)
 	d.run("mount", "-o", "loop", d.image, d.dir)
 	t.Cleanup(func() { Must(t, unix.Unmount(dir, unix.MNT_DETACH)) })
 	return d

@@ -8,9 +8,9 @@ cd "$(dirname "$0")/../.."
 
 readonly STEPS=(cross-daemon cross-extension musl units extension end-to-end packages)
 
-# The Go tests of the features that need Linux: the near cache, the limit on unread descriptors, and
-# the inspection of a running daemon.
-readonly NATIVE_TESTS='^Test(NearCache_|CacheAttach_Limits|Hello_(LimitsUnread|RepeatedPasses))'
+# The Go tests of the features that need Linux: the near cache, the limit on unread descriptors,
+# fdatasync, and the inspection of a running daemon.
+readonly NATIVE_TESTS='^Test(NearCache_|CacheAttach_Limits|Sync_FlushesDeviceOnce|Hello_(LimitsUnread|RepeatedPasses))'
 readonly out=$PWD/bin/portable
 
 export CGO_ENABLED=0 GOFLAGS="${GOFLAGS:-} -trimpath -buildvcs=false"

@@ -6,6 +6,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 
@@ -14,8 +15,8 @@ import (
 	"github.com/coatcheck/coatcheck/tools/dev/check"
 )
 
-// Disk is an ext4 file system on a loop device. Unlike a tmpfs, it does not count against a memory
-// cgroup.
+// Disk is a journaled ext4 file system on a loop device. Unlike a tmpfs, it does not count against
+// a memory cgroup.
 type Disk struct {
 	t     testing.TB
 	image string
@@ -34,7 +35,7 @@ func MountDiskAt(t testing.TB, dir string, size int64, mkfsOptions ...string) *D
 	imageDir, err := filepath.EvalSymlinks(NewDir(t)) // the kernel reports the resolved path
 	Must(t, err)
 	d := &Disk{t: t, image: filepath.Join(imageDir, "disk.img"), dir: dir}
-	d.run("mkfs.ext4", slices.Concat(mkfsOptions, []string{"-q", "-m", "0", d.image, fmt.Sprint(size>>10, "k")})...)
+	d.run("mkfs.ext4", slices.Concat([]string{"-q", "-m", "0", "-O", "has_journal"}, mkfsOptions, []string{d.image, fmt.Sprint(size>>10, "k")})...)
 	d.run("mount", "-o", "loop", d.image, d.dir)
 	t.Cleanup(func() { Must(t, unix.Unmount(dir, unix.MNT_DETACH)) })
 	return d
@@ -45,6 +46,23 @@ func (d *Disk) run(program string, args ...string) {
 	if output, err := exec.Command(check.RequireProgram(d.t, program), args...).CombinedOutput(); err != nil {
 		d.t.Fatalf("%s: %v: %s", program, err, output)
 	}
+}
+
+// CountFlushes returns the number of cache flushes that the device has completed.
+func (d *Disk) CountFlushes() int {
+	d.t.Helper()
+	var stat unix.Stat_t
+	Must(d.t, unix.Stat(d.dir, &stat))
+	content, err := os.ReadFile(fmt.Sprintf("/sys/dev/block/%d:%d/stat", unix.Major(stat.Dev), unix.Minor(stat.Dev)))
+	Must(d.t, err)
+	const flushesField = 15 // see the kernel's Documentation/block/stat.rst
+	fields := strings.Fields(string(content))
+	if len(fields) <= flushesField {
+		check.SkipUnlessCI(d.t, "counting flushes requires Linux 5.5")
+	}
+	flushes, err := strconv.Atoi(fields[flushesField])
+	Must(d.t, err)
+	return flushes
 }
 
 // From linux/ext4.h.

@@ -163,9 +163,11 @@ func encodeResponse(c command.Command, r command.Result, err error) []byte {
 	if err != nil {
 		return encodeError(err)
 	}
-	size := int64(overheadBytes)
-	if r.Reason != command.ResponseTooLarge {
-		size += command.ResponseSize(c, r)
+	size := overheadBytes
+	if open, ok := c.(*command.SessionOpen); ok {
+		size += len(open.Response.Value)
+	} else if value := command.ValueOf(c); value != nil {
+		size += len(value.Value) + len(value.Tail) // it travels compressed
 	}
 	response := make([]byte, 0, size)
 	return command.AppendResponse(append(response, responseExecuted), c, r)

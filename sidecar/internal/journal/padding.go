@@ -1,6 +1,10 @@
 package journal
 
-import "bytes"
+import (
+	"bytes"
+	"errors"
+	"syscall"
+)
 
 const (
 	// paddingSize is part of the file format: replay takes a longer run of zeros for a torn write.
@@ -38,7 +42,8 @@ func (s *segment) renewPadding(writeSize int) error {
 		return nil
 	}
 	_, err = s.file.WriteAt(padding[:], size)
-	if err != nil && !isDiskFull(err) { // partial padding is valid, and the records may still fit
+	hasReachedLimit := isDiskFull(err) || errors.Is(err, syscall.EFBIG)
+	if err != nil && !hasReachedLimit { // partial padding is valid, and the records may still fit
 		return s.rollBackWrite(err)
 	}
 	return nil

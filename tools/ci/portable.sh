@@ -10,7 +10,7 @@ readonly STEPS=(cross-daemon cross-extension musl units extension end-to-end pac
 
 # The Go tests of the features that need Linux: the near cache, the limit on unread descriptors,
 # fdatasync, and the inspection of a running daemon.
-readonly NATIVE_TESTS='^Test(NearCache_|CacheAttach_Limits|Sync_FlushesDeviceOnce|Hello_(LimitsUnread|RepeatedPasses))'
+readonly NATIVE_TESTS='^Test(NearCache_|CacheAttach_Limits|TimerSlack_|Sync_FlushesDeviceOnce|Hello_(LimitsUnread|RepeatedPasses))'
 readonly out=$PWD/bin/portable
 
 export CGO_ENABLED=0 GOFLAGS="${GOFLAGS:-} -trimpath -buildvcs=false"

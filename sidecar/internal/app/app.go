@@ -85,6 +85,7 @@ func (a *App) startComponents() error {
 		collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}),
 		collector(metrics.collect),
 	)
+	relaxTimers()
 	steps := []func() error{
 		gc.start,
 		front.openSockets,

@@ -9,6 +9,7 @@ import (
 	"os/exec"
 	"runtime"
 	"syscall"
+	"time"
 	"unsafe"
 
 	"golang.org/x/sys/unix"
@@ -196,3 +197,9 @@ func AdviseHugePages(region []byte) { _ = unix.Madvise(region, unix.MADV_HUGEPAG
 
 // DisableHugePages stops the use of transparent huge pages, unless a seccomp filter prevents that.
 func DisableHugePages() { _ = unix.Prctl(unix.PR_SET_THP_DISABLE, 1, 0, 0, 0) }
+
+// SetTimerSlack lets the kernel end the sleeps of all threads up to slack late. It is only a hint, which
+// has no effect in a build with cgo, or if a seccomp filter prevents it.
+func SetTimerSlack(slack time.Duration) {
+	_, _, _ = syscall.AllThreadsSyscall(unix.SYS_PRCTL, unix.PR_SET_TIMERSLACK, uintptr(slack.Nanoseconds()), 0)
+}

@@ -186,3 +186,6 @@ func AdviseHugePages([]byte) {}
 
 // DisableHugePages does nothing.
 func DisableHugePages() {}
+
+// SetTimerSlack does nothing.
+func SetTimerSlack(time.Duration) {}

@@ -37,6 +37,7 @@ done
 root=$1
 shift
 
+mount --bind "$root" "$root" # tests can create mount namespaces only if / is a mount point
 mount -t proc proc "$root/proc"
 mount --rbind /sys "$root/sys"
 mount --rbind /dev "$root/dev"

@@ -15,6 +15,19 @@ import (
 
 // Connection and memory limits are tested in tests/node/overload.
 
+// Laravel leaves the transaction open after an error, and takes any reply to SET for a success.
+func TestLimits_RefusedTransactionGrantsNoLock(t *testing.T) {
+	requirePHP(t, hasPHPRedis, "phpredis")
+	requirePHP(t, hasPredis, "Predis")
+	e := startEndpoint(t, splitEnabled)
+	for _, library := range []string{"phpredis", "predis"} {
+		got := run(t, "php", "-d", "error_reporting=E_ALL & ~E_DEPRECATED", "php/refused_transaction.php", e.resp, library)
+		if want := "true LIMIT LIMIT LIMIT true false true"; got != want {
+			t.Errorf("%s: got %q, want %q", library, got, want)
+		}
+	}
+}
+
 func TestLimits_CommandSize(t *testing.T) {
 	e := startEndpoint(t, "redis.max_arguments = 16", "limits.max_frame = '64KiB'")
 	const tooLarge = "-LIMIT the command is too large (limits.max_frame, redis.max_arguments)"
@@ -34,7 +47,7 @@ func TestLimits_CommandSize(t *testing.T) {
 		append k ` + value40KiB + ` → -LIMIT string exceeds limits.max_frame
 		multi → +OK
 		set k ` + value40KiB + ` → +QUEUED
-		set k ` + value40KiB + ` → -LIMIT the transaction is too large (limits.max_frame, redis.max_arguments)
+		set k ` + value40KiB + ` → -LIMIT the transaction is too large (limits.max_frame, redis.max_arguments); end the transaction with DISCARD
 		exec → -EXECABORT Transaction discarded because of previous errors.`)
 }
 

@@ -158,7 +158,7 @@ func TestUnsupportedScript_IsRejected(t *testing.T) {
 		exists k → :0
 		rename a b → -ERR no such key
 		multi → +OK
-		keys * → -UNSUPPORTED this command cannot be queued after MULTI
+		keys * → -UNSUPPORTED this command cannot be queued after MULTI; end the transaction with DISCARD
 		exec → -EXECABORT Transaction discarded because of previous errors.`)
 }
 

@@ -416,7 +416,7 @@ func (c *conn) execute(args [][]byte) *commandSpec {
 // reject replies to a command that failed admission and aborts any open transaction. A rejected
 // EXEC also leaves MULTI.
 func (c *conn) reject(cmd *commandSpec, errReply errorReply) {
-	c.multi.markAborted()
+	c.multi.abort(errReply)
 	if cmd != nil && cmd.name == "exec" {
 		c.endTransaction()
 		errReply = execAborted(errReply)

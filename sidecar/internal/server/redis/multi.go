@@ -13,16 +13,22 @@ import (
 // that no transaction is open.
 type transaction struct {
 	calls   []call
-	bytes   int  // size of the arguments
-	aborted bool // a command could not be queued
+	bytes   int        // size of the arguments
+	aborted bool       // a command could not be queued
+	refusal errorReply // why, if Redis would have queued it
 
 	footprint footprint // of the watched keys and the queued commands
 }
 
-// markAborted makes EXEC fail with EXECABORT.
-func (t *transaction) markAborted() {
-	if t != nil {
-		t.aborted = true
+// abort makes EXEC fail with EXECABORT. Unless Redis has the same error, all later commands fail too:
+// Laravel leaves the transaction open, and would take QUEUED for a granted lock or a stored value.
+func (t *transaction) abort(cause errorReply) {
+	if t == nil {
+		return
+	}
+	t.aborted = true
+	if cause.class() != "ERR" {
+		t.refusal = cmp.Or(t.refusal, cause)
 	}
 }
 
@@ -45,28 +51,15 @@ func (t *transaction) queued() int {
 // argumentOverhead is the bookkeeping cost of a queued argument, in bytes.
 const argumentOverhead = 32
 
+// queue adds a command to the open transaction, or aborts that.
 func (c *conn) queue(cmd *commandSpec, args [][]byte) errorReply {
 	t := c.multi
 	size := 0
 	for _, arg := range args {
 		size += len(arg) + argumentOverhead
 	}
-	switch {
-	case cmd.has(flagNoMulti):
-		t.markAborted()
-		c.reportUnsupported(status.UnsupportedTransaction, cmd.name)
-		return errNotInMulti
-	case t.bytes+size > c.in.limits.size || len(t.calls) >= c.in.limits.args:
-		t.markAborted()
-		return "LIMIT the transaction is too large (limits.max_frame, redis.max_arguments)"
-	}
-	if errReply := c.trackQueuedCall(&t.footprint, cmd, args); errReply != "" {
-		t.markAborted()
-		return errReply
-	}
-	// Failing at EXEC is too late: Laravel ignores its reply, and would report the writes as stored.
-	if errReply := c.checkGroups(t); errReply != "" {
-		t.markAborted()
+	if errReply := c.admitToTransaction(cmd, args, size); errReply != "" {
+		t.abort(errReply)
 		return errReply + "; end the transaction with DISCARD"
 	}
 	cloned := make([][]byte, len(args))
@@ -77,6 +70,25 @@ func (c *conn) queue(cmd *commandSpec, args [][]byte) errorReply {
 	t.calls = append(t.calls, call{cmd: cmd, args: cloned, reply: cmd.reply})
 	c.w.simple("QUEUED")
 	return ""
+}
+
+// admitToTransaction checks whether a command of size bytes can be queued.
+func (c *conn) admitToTransaction(cmd *commandSpec, args [][]byte, size int) errorReply {
+	t := c.multi
+	switch {
+	case cmd.has(flagNoMulti):
+		c.reportUnsupported(status.UnsupportedTransaction, cmd.name)
+		return errNotInMulti
+	case t.refusal != "":
+		return t.refusal
+	case t.bytes+size > c.in.limits.size || len(t.calls) >= c.in.limits.args:
+		return "LIMIT the transaction is too large (limits.max_frame, redis.max_arguments)"
+	}
+	if errReply := c.trackQueuedCall(&t.footprint, cmd, args); errReply != "" {
+		return errReply
+	}
+	// Failing at EXEC is too late: Laravel ignores its reply, and would report the writes as stored.
+	return c.checkGroups(t)
 }
 
 func runMulti(c *conn, _ [][]byte) errorReply {

@@ -81,9 +81,7 @@ func (c *conn) checkGroups(t *transaction) errorReply {
 	case c.s.cfg.SplitTransactions:
 		return ""
 	}
-	if !t.aborted {
-		c.reportUnsupported(status.UnsupportedCrossGroup, "multi")
-	}
+	c.reportUnsupported(status.UnsupportedCrossGroup, "multi")
 	return executorError(command.ErrCrossGroup) +
 		"; if it only reads or only writes, and need not be atomic across keys, set redis.split_transactions = true"
 }

@@ -36,7 +36,7 @@ readonly SYMFONY_PACKAGES='php-symfony-cache php-symfony-console php-symfony-fra
 # Composer provides InstalledVersions, which Symfony's container uses. The packages php and mini-httpd
 # keep WordPress from pulling in Apache.
 readonly COMMON_PACKAGES="autoconf gcc libc6-dev make strace composer phpunit
-    php-cache-integration-tests php-psr-simple-cache php-laravel-framework $SYMFONY_PACKAGES
+    php-cache-integration-tests php-psr-simple-cache php-laravel-framework php-mockery $SYMFONY_PACKAGES
     wordpress php mini-httpd php-cgi"
 readonly PHP_PACKAGES='php-dev php-mbstring php-redis php-xml redis-server'
 readonly ZTS_BUILD_PACKAGES='libxml2-dev pkgconf xz-utils zlib1g-dev'

@@ -8,8 +8,10 @@ use Illuminate\Cache\Repository;
 
 /**
  * The cache repository of a coatcheck store.
+ *
+ * @final only by convention, so that applications can mock it through Laravel's facade
  */
-final class CoatcheckRepository extends Repository
+class CoatcheckRepository extends Repository
 {
     use CreatesLimiters;
 }

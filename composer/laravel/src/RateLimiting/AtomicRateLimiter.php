@@ -12,8 +12,10 @@ use Illuminate\Contracts\Cache\Repository;
 /**
  * A rate limiter that records a hit in one round trip. Each counter is created atomically with its
  * TTL, so it always expires and no hit is lost.
+ *
+ * @final only by convention, so that applications can mock it through Laravel's facade
  */
-final class AtomicRateLimiter extends RateLimiter
+class AtomicRateLimiter extends RateLimiter
 {
     public function __construct(Repository $cache, private readonly CoatcheckStore $store)
     {

@@ -14,8 +14,10 @@ use Illuminate\Support\Facades\Facade;
  * its name, because applications end a user's other sessions only if that is "database".
  *
  * @internal
+ *
+ * @final only by convention, so that applications can mock it through Laravel's facade
  */
-final class DualWriteSessionManager extends SessionManager
+class DualWriteSessionManager extends SessionManager
 {
     /** Applications select these for tests and bots, so that nothing is stored. */
     private const NON_PERSISTENT_DRIVERS = ['array', 'null'];

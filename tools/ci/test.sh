@@ -83,7 +83,7 @@ readonly VALGRIND_TESTS=(
     session_binary_data shutdown_writes_session
     shutdown_end_request fork_session_ownership
     kv_functions kv_errors near_cache_reads client_malformed_responses
-    pipeline client_fuzz_responses session_regenerate_id
+    pipeline pipeline_retry client_fuzz_responses session_regenerate_id
     session_save_path session_too_large
     session_reset session_start_after_exception
     session_upload_progress session_write_other_id

@@ -236,6 +236,16 @@ final class FaultInjectionTest extends TestCase
         self::assertTrue($this->createClient()->set('key', 'v'));
     }
 
+    public function testRetriesPipelineThatWasRefusedAsAWhole(): void
+    {
+        $this->startServer(static function ($connection, int $count): string {
+            $reason = ['stopping', 'starting'][$count] ?? null;
+            $respond = static fn (int $id) => $reason === null ? FakeServer::encodeResponse($id, 1) : self::encodeUnavailable($id, $reason);
+            return $respond(FakeServer::readId($connection)) . $respond(FakeServer::readId($connection));
+        });
+        self::assertSame([1, 1], $this->createClient()->callAll([['kv.incr_by', ['key' => 'a']], ['kv.incr_by', ['key' => 'b']]]));
+    }
+
     public function testDoesNotRetryPartiallyExecutedPipeline(): void
     {
         $this->startServer(static fn ($connection): string => self::encodeUnavailable(FakeServer::readId($connection), 'stopping')

@@ -32,6 +32,33 @@ final class RateLimiterTest extends LaravelTestCase
         self::assertSame('limit', AtomicRateLimiter::replaceDefault($plain)->limiter('uploads')());
     }
 
+    public function testHitsWaitForRestartingDaemon(): void
+    {
+        self::skipInQuickTier();
+        $daemon = Daemon::start(['COATCHECK_DATA' => getenv('COATCHECK_TEST_DIR') . "/$this->prefix"]);
+        $this->app = $this->createApplication(['coatcheck.dsn' => $daemon->socket]);
+        $client = Client::connect($daemon->socket, ['transport' => 'stream']);
+        for ($batch = 0; $batch < 200; $batch++) { // so that the replay takes a while
+            $client->callAll(array_map(static fn (int $n) => ['kv.set', ['key' => "$batch:$n", 'value' => 'v']], range(1, 1000)));
+        }
+        $stopFile = "$daemon->socket.stop";
+        $worker = ChildProcess::fork(function () use ($daemon, $stopFile): int {
+            ini_set('coatcheck.socket', $daemon->socket); // selects the extension, if it is loaded
+            for ($hits = 0; !file_exists($stopFile); $hits++) {
+                $this->limiter()->hit('key', 600);
+            }
+            return $hits;
+        });
+        Daemon::eventually('the worker is running', fn () => $this->limiter()->attempts('key') > 0);
+        for ($restarts = 0; $restarts < 5; $restarts++) {
+            $daemon->stop();
+            $daemon->restart();
+            $this->limiter()->attempts('key'); // waits for the replay
+        }
+        touch($stopFile);
+        self::assertSame($worker->wait(), $this->limiter()->attempts('key'));
+    }
+
     public function testHitsCountTowardLimit(): void
     {
         $limiter = $this->limiter();

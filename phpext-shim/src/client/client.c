@@ -171,21 +171,38 @@ static bool coat_has_pending_responses(const coat_batch *batch)
 }
 
 /* Returns whether the daemon's error is transient and there is time left to retry. */
-static bool coat_check_transient_error(coat_batch *batch)
+static bool coat_is_transient_error(const coat_batch *batch)
 {
 	const char *reason = batch->daemon_error.reason;
 
-	if (batch->daemon_error.kind != COAT_ERROR_UNAVAILABLE || batch->fail_fast) {
+	if (batch->fail_fast) {
 		return false;
 	}
 	if (strcmp(reason, "stopping") == 0) {
-		batch->deadline_ms = 0; /* restart the timeout */
 		return true;
 	}
 	if (strcmp(reason, "starting") == 0) {
 		return coat_now_ms() < batch->deadline_ms;
 	}
 	return reason[0] == '\0' && coat_now_ms() < batch->retry_deadline_ms;
+}
+
+/* Counts an error response, and returns whether the daemon has now refused every request of the
+ * attempt. Only then may a batch be retried: retrying some of its requests would reorder them. */
+static bool coat_count_refusal(coat_batch *batch, const coat_response *response)
+{
+	coat_error err;
+
+	coat_error_decode(&err, batch->method, response->error);
+	if (err.kind != COAT_ERROR_UNAVAILABLE) {
+		return false;
+	}
+	batch->refusal_count++;
+	if (batch->refusal_count < batch->count) {
+		return false;
+	}
+	batch->daemon_error = err;
+	return true;
 }
 
 static bool coat_handle_hello(coat_batch *batch, const coat_response *response)
@@ -274,12 +291,8 @@ static bool coat_handle_frame(coat_batch *batch, const char *frame, size_t lengt
 	if (conn->expects_late_responses && response.id < batch->first_id && response.id != conn->hello_id) {
 		return true; /* stale response to a canceled batch */
 	}
-	/* A pipeline is not retried, because it may have been partially executed. */
-	if (response.failed && batch->count == 1) {
-		coat_error_decode(&batch->daemon_error, batch->method, response.error);
-		if (coat_check_transient_error(batch)) {
-			return false;
-		}
+	if (response.failed && coat_count_refusal(batch, &response) && coat_is_transient_error(batch)) {
+		return false;
 	}
 	if (response.id != 0 && response.id == conn->hello_id) {
 		return coat_handle_hello(batch, &response);
@@ -374,6 +387,7 @@ static coat_io coat_run_round_trip(coat_batch *batch, bool send_hello)
 	size_t hello_length = 0;
 
 	batch->ping_pending = false;
+	batch->refusal_count = 0;
 	conn->sent = 0;
 	if (!coat_check_size(batch)) {
 		return COAT_IO_OK;
@@ -515,9 +529,18 @@ static coat_send_result coat_handle_failed_attempt(coat_batch *batch, coat_io io
 /* Prepares to retry after a transient error response. */
 static void coat_back_off(coat_batch *batch)
 {
+	bool is_stopping = strcmp(batch->daemon_error.reason, "stopping") == 0;
+
 	batch->conn->batch_state = COAT_BATCH_IDLE;
+	batch->response_count = 0;
+	for (uint32_t i = 0; batch->slots && i < batch->count; i++) {
+		batch->slots[i].has_response = false;
+	}
+	if (is_stopping) {
+		batch->deadline_ms = 0; /* restart the timeout */
+	}
 	/* Only a daemon that is stopping retains the locks of a closed connection. */
-	if (!batch->holds_lock || strcmp(batch->daemon_error.reason, "stopping") == 0) {
+	if (!batch->holds_lock || is_stopping) {
 		coat_connection_close(batch->conn);
 	}
 	poll(NULL, 0, COAT_RETRY_DELAY_MS);
@@ -581,7 +604,7 @@ static bool coat_has_reached_store(const coat_batch *batch)
 	bool is_administrative = strncmp(batch->method, "server.", strlen("server.")) == 0 ||
 	                         strncmp(batch->method, "cluster.", strlen("cluster.")) == 0;
 
-	return was_executed && (batch->count > 1 || !is_administrative);
+	return was_executed && batch->refusal_count == 0 && (batch->count > 1 || !is_administrative);
 }
 
 bool coat_batch_execute(coat_batch *batch)

@@ -10,8 +10,8 @@
  * out of order.
  *
  * If the connection is lost, the batch is retried once, provided that it is idempotent or nothing
- * was sent. While the daemon reports that it is starting or stopping, a single request is retried
- * until its deadline.
+ * was sent. While the daemon reports that it is starting or stopping, a batch that it has refused
+ * as a whole is retried until its deadline.
  *
  * Blocking requests are monitored with pings. A timeout cancels only the batch: the connection and
  * its locks survive. Until the daemon responds again, requests other than releases fail fast.
@@ -60,6 +60,7 @@ typedef struct {
 	uint32_t first_id;
 	uint32_t count;
 	uint32_t response_count;
+	uint32_t refusal_count; /* "unavailable" responses in this attempt */
 	size_t max_request_size;
 	bool at_most_once; /* contains a non-idempotent request */
 	int64_t started_ms;
@@ -68,7 +69,7 @@ typedef struct {
 	bool ping_pending;
 	size_t response_offset; /* into conn->in */
 	size_t response_length;
-	coat_error daemon_error; /* the latest error response to a single request */
+	coat_error daemon_error; /* why the daemon last refused the whole batch */
 	bool holds_lock;         /* closing the connection could release a lock */
 	bool had_locks;          /* locks may predate this batch, or even this daemon */
 	coat_retry_state retry_state;

@@ -161,15 +161,17 @@ final class RequestBatch
     }
 
     /**
-     * Returns whether to retry a single request that failed because the daemon is starting or
-     * stopping. Locks survive such a restart.
+     * Returns whether to retry a batch that was refused as a whole because the daemon is starting or
+     * stopping. Locks survive such a restart. Retrying only some requests would reorder them.
      */
     public function shouldRetryUnavailable(): bool
     {
-        $response = count($this->requests) === 1 ? $this->responses[0] : null;
-        if (!$response instanceof UnavailableException) {
-            return false;
+        foreach ($this->responses as $response) {
+            if (!$response instanceof UnavailableException) {
+                return false;
+            }
         }
+        $response = $this->responses[0];
         if ($response->getReason() === Reason::STOPPING) {
             // The old deadline may have passed while the request was blocked.
             $this->startupDeadline = $this->createStartupDeadline();

@@ -37,6 +37,9 @@ type conn struct {
 	hasNearCache  bool // the client has received its tenant's region
 	waits         waitSet
 
+	isStarting        bool // the daemon was not ready when the current pipeline began
+	hasPartialRequest bool // the last input ended within a request
+
 	sessions   session.Access // set by hello
 	importHold *session.Hold  // nil unless the client is importing sessions
 	dump       *dumpStream    // nil unless the client is reading a dump
@@ -154,6 +157,10 @@ func (c *conn) AppendCloseReason(err error) {
 
 // Serve executes every complete frame in the input and returns the number of bytes consumed.
 func (c *conn) Serve(in []byte) (used int, err error) {
+	// Clients can retry a pipeline only if all of it was refused, so startup must not end within one.
+	if !c.hasPartialRequest {
+		c.isStarting = !c.s.ready.Load()
+	}
 	for rest := in; ; {
 		var frame []byte
 		frame, rest, err = wire.NextFrame(rest, c.s.cfg.MaxFrame)
@@ -161,6 +168,7 @@ func (c *conn) Serve(in []byte) (used int, err error) {
 		case errors.Is(err, wire.ErrIncomplete):
 			err = c.serveQueued()
 			c.resetRequest()
+			c.hasPartialRequest = len(rest) > 0
 			c.ExpectInput(wire.FrameSize(rest))
 			return len(in) - len(rest), err
 		case err != nil:

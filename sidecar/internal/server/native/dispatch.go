@@ -192,7 +192,7 @@ func admitSessionCommit(c *conn, req wire.SessionCommitRequest) error {
 }
 
 func (c *conn) admitWhenReady(rateExempt bool) error {
-	if !c.s.ready.Load() {
+	if c.isStarting {
 		return ErrStarting
 	}
 	return c.chargeRate(rateExempt)

@@ -358,6 +358,22 @@ func TestStartup_RejectsRequestsUntilReady(t *testing.T) {
 	cli.mustCall("session.open", "id", "abc", "token", "t")
 }
 
+func TestStartup_RejectsPipelineAsAWhole(t *testing.T) {
+	srv := startServer(t, nil).startSibling(nil)
+	r := srv.dialWithHello()
+	increment := wire.AppendRequest(nil, 2, "kv.incr_by", p("key", "k"))
+	half := len(increment) / 2
+	r.send(increment, increment[:half])
+	_, result, err := r.readResponse()
+	wantError(t, "first request", result, err, wire.Unavailable)
+	srv.s.Ready()
+	r.send(increment[half:])
+	_, result, err = r.readResponse()
+	wantError(t, "second request", result, err, wire.Unavailable)
+	r.send(increment)
+	r.expect(2)
+}
+
 func TestLog_OmitsSecrets(t *testing.T) {
 	srv := startServer(t, nil)
 	const id, token, data = "abcdefSESSIONIDINFULL", "012345TOKENINFULL", "DATAINFULL"

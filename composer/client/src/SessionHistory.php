@@ -34,6 +34,12 @@ final class SessionHistory
         return $this->sessions[$id] ?? null;
     }
 
+    /** Returns the closest mode to the configured one that takes no lock. */
+    public function lockingMode(): string
+    {
+        return $this->options->locking === SessionOptions::UNLOCKED ? SessionOptions::UNLOCKED : SessionOptions::MERGE;
+    }
+
     /**
      * Reads the session without the lock, which the process might never release, and remembers it.
      *
@@ -42,7 +48,7 @@ final class SessionHistory
     public function read(ManagedSession $session): SessionOpenResult
     {
         try {
-            $locking = $this->options->locking === SessionOptions::UNLOCKED ? SessionOptions::UNLOCKED : SessionOptions::MERGE;
+            $locking = $this->lockingMode();
             // The next write may come from a connection that read the session before a logout.
             $mayHaveReadBefore = $session->hasBase() || $this->hasForgotten;
             $opened = $mayHaveReadBefore ? $session->rereadUnlocked($locking) : $session->open($locking);

@@ -119,6 +119,35 @@ final class MigrationTest extends LaravelTestCase
         }, $this->configure($stage));
     }
 
+    /** @dataProvider stages */
+    #[DataProvider('stages')]
+    public function testLoginThatKeepsItsIdReachesBothStores(string $stage): void
+    {
+        $id = $this->logIn($stage);
+
+        $this->visit($id, static function (Store $session) use ($id): void {
+            $session->migrate(true);
+            $session->setId($id);
+        }, $this->configure($stage));
+
+        self::assertStringContainsString('login_web', file_get_contents("$this->directory/$id"));
+        self::assertStringContainsString('login_web', $this->client()->openSession($id, prefix: $this->prefix)->data);
+    }
+
+    public function testLiveRevertsRejectedWriteOfCommand(): void
+    {
+        $id = $this->logIn('live');
+        $command = $this->createApplication($this->configure('live'))->make('session')->driver();
+        $command->setId($id);
+        $command->start();
+        $this->visit($id, static fn (Store $session) => $session->invalidate(), $this->configure('live'));
+
+        $command->put('cart', 1);
+        $command->save();
+
+        self::assertFileDoesNotExist("$this->directory/$id");
+    }
+
     public function testShadowOutlastsHungDaemon(): void
     {
         $id = $this->logIn(null);

@@ -71,6 +71,12 @@ final class CoatcheckSessionHandler implements ManagedSessionHandlerInterface, E
     /** True from the generation of a new ID until an unread ID is written. */
     private bool $expectsNewId = false;
 
+    /**
+     * @var array<string, bool> the IDs that the application's store has destroyed since it was started. True
+     *     once Laravel has generated another, after which the store has that ID only by the application's choice
+     */
+    private array $isReusable = [];
+
     private readonly ReplacedIds $replacedIds;
     private readonly SessionHistory $history;
 
@@ -148,6 +154,9 @@ final class CoatcheckSessionHandler implements ManagedSessionHandlerInterface, E
             $this->isStale = [];
             $this->lastError = null;
         }
+        if ($this->isStoreId($id)) {
+            $this->isReusable = [];
+        }
         $isReadOnly = $this->request->isReadOnly();
         if ($this->request->isAbsent()) {
             // A read-only route's session stays read-only when a streamed response starts it again.
@@ -188,6 +197,9 @@ final class CoatcheckSessionHandler implements ManagedSessionHandlerInterface, E
         if ($id === null || !SessionParams::isValidId($id)) {
             return false;
         }
+        if (($this->isReusable[$id] ?? false) && $this->isStoreId($id)) {
+            $this->reuseDestroyedId($id);
+        }
         if (!array_key_exists($id, $this->sessions)) {
             $session = $this->history->find($id);
             return $session === null
@@ -215,6 +227,9 @@ final class CoatcheckSessionHandler implements ManagedSessionHandlerInterface, E
         }
         $session = $this->sessions[$id] ?? $this->history->find($id) ?? $this->createSession($id);
         $session->destroy();
+        if ($this->isStoreId($id)) {
+            $this->isReusable[$id] = false;
+        }
         if (!array_key_exists($id, $this->sessions) && $this->request->isAbsent()) {
             $this->history->remember($session);
         } else {
@@ -276,7 +291,7 @@ final class CoatcheckSessionHandler implements ManagedSessionHandlerInterface, E
     /** @internal */
     public function findSession(#[\SensitiveParameter] string $id): ?ManagedSession
     {
-        return $this->sessions[$id] ?? null;
+        return $this->sessions[$id] ?? $this->history->find($id) ?? $this->findCreated($id);
     }
 
     /** The daemon removes expired sessions itself. */
@@ -294,6 +309,9 @@ final class CoatcheckSessionHandler implements ManagedSessionHandlerInterface, E
     {
         $this->expectsNewId = !$value;
         $this->predecessors = $value ? [] : array_values(array_filter($this->sessions));
+        if (!$value) {
+            $this->isReusable = array_fill_keys(array_keys($this->isReusable), true);
+        }
         return $this;
     }
 
@@ -323,6 +341,32 @@ final class CoatcheckSessionHandler implements ManagedSessionHandlerInterface, E
         return $this->endedRequest === null || $this->endedRequest !== $this->request->identity();
     }
 
+    private function isStoreId(string $id): bool
+    {
+        return $this->request->session()?->getId() === $id;
+    }
+
+    /** Begins a new session under the ID. Only this one gets a fencing token that follows the destruction. */
+    private function reuseDestroyedId(string $id): void
+    {
+        $session = $this->createSession($id);
+        if (array_key_exists($id, $this->sessions)) {
+            $this->sessions[$id] = $session;
+        } else {
+            $this->history->remember($session);
+        }
+        $session->open(match (true) {
+            $this->request->isAbsent() => $this->history->lockingMode(),
+            $this->request->usesMergeMode() => SessionOptions::MERGE,
+            default => null,
+        });
+        if ($session->lacksLock()) {
+            $this->logLockTimeout($session, $session->isReadonly() ? 'in read-only mode' : 'without the lock');
+        }
+        unset($this->isReusable[$id], $this->isStale[$id]);
+        $this->expectsNewId = false;
+    }
+
     private function findCreated(string $id): ?ManagedSession
     {
         return $this->created?->id === $id ? $this->created : null;
@@ -330,7 +374,7 @@ final class CoatcheckSessionHandler implements ManagedSessionHandlerInterface, E
 
     private function readOutsideRequest(string $id, bool $isReadOnly): string
     {
-        $session = $this->sessions[$id] ?? $this->history->find($id) ?? $this->findCreated($id);
+        $session = $this->findSession($id);
         unset($this->sessions[$id]);
         $session = $session?->isOwnedByProcess() ? $session : $this->createSession($id);
         $staysReadOnly = $isReadOnly && $session->isReadonly();

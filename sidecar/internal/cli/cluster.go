@@ -15,7 +15,7 @@ func newCluster() *cobra.Command {
 		Long: `Manage cluster membership and secrets. Subcommands that contact the daemon must
 be run as root or as the daemon's user.`,
 		Example: "  coatcheck cluster secret\n  coatcheck cluster bootstrap web1 web2 web3",
-		RunE:    showHelp,
+		RunE:    runGroup,
 	}
 	cmd.AddCommand(
 		newClusterSecret(), newRotateSecret(), newClusterReload(),

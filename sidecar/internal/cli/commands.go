@@ -2,7 +2,6 @@
 package cli
 
 import (
-	"errors"
 	"fmt"
 	"io"
 
@@ -19,27 +18,66 @@ func Run(args []string, in io.Reader, out, errOut io.Writer) int {
 	root.SetIn(in)
 	root.SetOut(out)
 	root.SetErr(errOut)
-	err := root.Execute()
+	addBuiltinCommands(root)
+	cmd, err := root.ExecuteC()
 	if err == nil {
 		return exitOK
 	}
-	return printError(errOut, err)
+	code := printError(errOut, err)
+	if toExitError(err).isUsageError() {
+		printUsage(errOut, cmd)
+	}
+	return code
 }
 
 // printError prints why a command has failed, and returns its exit code.
 func printError(errOut io.Writer, err error) int {
-	exit, ok := errors.AsType[*exitError](err)
-	if !ok {
-		exit = &exitError{exitUsage, err}
-	}
+	exit := toExitError(err)
 	if exit.err != nil {
 		fmt.Fprintln(errOut, "coatcheck:", escapeControls(exit.err.Error()))
 	}
 	return exit.code
 }
 
-// showHelp is the action for command groups. Without one, cobra accepts unknown subcommands.
-func showHelp(cmd *cobra.Command, _ []string) error { return cmd.Help() }
+func printUsage(errOut io.Writer, cmd *cobra.Command) {
+	usage := cmd.UseLine()
+	if cmd.HasAvailableSubCommands() {
+		usage += " [COMMAND]"
+	}
+	fmt.Fprintf(errOut, "Usage: %s\nSee '%s --help'.\n", usage, cmd.CommandPath())
+}
+
+// runGroup is the action of a command that only has subcommands. Without one, cobra would show the
+// help and succeed for an unknown subcommand.
+func runGroup(cmd *cobra.Command, args []string) error {
+	if err := cobra.NoArgs(cmd, args); err != nil {
+		return err
+	}
+	return cmd.Help()
+}
+
+// addBuiltinCommands adds cobra's own commands, and makes them reject unknown arguments too. They
+// capture the output of root, which must be set first.
+func addBuiltinCommands(root *cobra.Command) {
+	root.InitDefaultHelpCmd()
+	root.InitDefaultCompletionCmd()
+	for _, cmd := range root.Commands() {
+		switch cmd.Name() {
+		case "completion":
+			cmd.RunE = runGroup
+		case "help":
+			cmd.Args = validateHelpTopic
+		}
+	}
+}
+
+func validateHelpTopic(help *cobra.Command, args []string) error {
+	topic, rest, err := help.Root().Find(args)
+	if err != nil {
+		return err
+	}
+	return cobra.NoArgs(topic, rest)
+}
 
 // NewRoot returns the tree of all commands.
 func NewRoot() *cobra.Command {

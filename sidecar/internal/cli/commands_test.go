@@ -33,6 +33,41 @@ func TestCommands_HaveHelp(t *testing.T) {
 	})
 }
 
+func TestRun_ShowsUsageWithUsageErrors(t *testing.T) {
+	lines := map[string]int{
+		"typo": exitUsage, "help typo": exitUsage, "help cluster typo": exitUsage, "completion typo": exitUsage,
+		"ping typo": exitUsage, "ping --typo": exitUsage, "kv get": exitUsage,
+		"lock run": exitRunUsage, "lock run --typo": exitRunUsage,
+	}
+	walkCommands(NewRoot(), func(cmd *cobra.Command) {
+		if cmd.HasSubCommands() {
+			lines[strings.TrimPrefix(cmd.CommandPath(), "coatcheck ")+" typo"] = exitUsage
+		}
+	})
+	for line, want := range lines {
+		var out, errOut strings.Builder
+		code := Run(strings.Fields(line), nil, &out, &errOut)
+		if code != want || out.Len() > 0 || !strings.Contains(errOut.String(), "\nUsage: coatcheck ") {
+			t.Errorf("%s: exit code %d, output %.40q, errors %q; want %d and the usage", line, code, &out, &errOut, want)
+		}
+	}
+}
+
+func TestRun_ShowsHelpOnRequest(t *testing.T) {
+	for _, line := range []string{"help", "help cluster bootstrap", "help exit-codes", "cluster", "completion", "completion bash"} {
+		var out, errOut strings.Builder
+		if code := Run(strings.Fields(line), nil, &out, &errOut); code != exitOK || out.Len() == 0 {
+			t.Errorf("%s: exit code %d, output %.40q, errors %q", line, code, &out, &errOut)
+		}
+	}
+}
+
+func TestExitError_ChildsExitCodeIsNoUsageError(t *testing.T) {
+	if child := (&exitError{code: exitUsage}); child.isUsageError() {
+		t.Error("lock run would print its usage if its command exits with 2")
+	}
+}
+
 func TestHelp_GroupsEveryCommand(t *testing.T) {
 	var out strings.Builder
 	if code := Run([]string{"--help"}, nil, &out, &out); code != exitOK {

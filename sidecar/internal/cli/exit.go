@@ -74,6 +74,19 @@ func (e *exitError) Error() string {
 
 func (e *exitError) Unwrap() error { return e.err }
 
+// isUsageError is false for the exit code of a child of lock run, which has no message.
+func (e *exitError) isUsageError() bool {
+	return e.err != nil && (e.code == exitUsage || e.code == exitRunUsage)
+}
+
+// toExitError treats an error without an exit code, as cobra returns them, as a usage error.
+func toExitError(err error) *exitError {
+	if e, ok := errors.AsType[*exitError](err); ok {
+		return e
+	}
+	return &exitError{code: exitUsage, err: err}
+}
+
 // wrapFailure attaches exitFailed to a non-nil error that has no exit code yet.
 func wrapFailure(err error) error {
 	if err == nil {

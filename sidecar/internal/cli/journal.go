@@ -51,7 +51,7 @@ func newJournal() *cobra.Command {
 		Use:     "journal",
 		Short:   "Check or repair a data directory",
 		Example: "  coatcheck journal check /var/lib/coatcheck",
-		RunE:    showHelp,
+		RunE:    runGroup,
 	}
 	cmd.AddCommand(newJournalCheck(), newJournalRepair())
 	return cmd

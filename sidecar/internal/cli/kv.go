@@ -31,8 +31,7 @@ Keys and values are binary safe. A VALUE of - is read from standard input,
 including any trailing newline. In JSON output, data that is not valid UTF-8
 appears as "key_base64" or "value_base64" instead of "key" or "value".`,
 		Example: "  coatcheck kv set greeting hello --ttl 30s\n  coatcheck kv get greeting",
-		Args:    cobra.NoArgs,
-		RunE:    showHelp,
+		RunE:    runGroup,
 	}
 	k.addFlags(cmd.PersistentFlags())
 	cmd.PersistentFlags().StringVar(&k.bucket, "bucket", "", "`NAME` of the bucket")

@@ -20,8 +20,7 @@ func newLock() *cobra.Command {
 		Use:     "lock",
 		Short:   "Run a command under a lock",
 		Example: "  coatcheck lock run nightly -- /usr/local/bin/nightly",
-		Args:    cobra.NoArgs,
-		RunE:    showHelp,
+		RunE:    runGroup,
 	}
 	cmd.AddCommand(newLockRun())
 	return cmd

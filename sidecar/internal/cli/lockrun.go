@@ -78,7 +78,7 @@ func (r *lockRun) checkArgs(cmd *cobra.Command, args []string) error {
 	var message string
 	switch {
 	case cmd.ArgsLenAtDash() != 1:
-		message = "usage: coatcheck lock run NAME -- COMMAND"
+		message = "expected the lock's name, then --, then a command"
 	case len(args) < 2:
 		message = "missing command after --"
 	case args[0] == "":

@@ -100,8 +100,9 @@ func TestExitCode_DistinguishesErrors(t *testing.T) {
 		{"bogus"},
 	} {
 		r := sh.expect(2, "", args...)
-		if !strings.HasPrefix(r.err, "coatcheck: ") || strings.Count(r.err, "\n") != 1 {
-			t.Errorf("%v: want a one-line error, got %q", args, r.err)
+		message, usage, _ := strings.Cut(r.err, "\n")
+		if !strings.HasPrefix(message, "coatcheck: ") || !strings.HasPrefix(usage, "Usage: coatcheck ") {
+			t.Errorf("%v: want a one-line error and the usage, got %q", args, r.err)
 		}
 	}
 	for _, command := range [][]string{{"ping"}, {"status"}, {"kv", "get", "k"}, {"kv", "scan"}, {"locks"}, {"sessions"}} {

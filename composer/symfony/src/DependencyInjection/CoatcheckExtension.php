@@ -146,7 +146,8 @@ final class CoatcheckExtension extends Extension
         if ($isKnownAtCompileTime) {
             Stage::parseOptional($config['stage']); // a typo fails the deployment instead of its requests
         }
-        $client = (new Definition(Client::class, [$dsn, $config['timeout_ms']]))->setFactory([Client::class, 'connectForSessions']);
+        $client = (new Definition(Client::class, [$config['stage'], $dsn, $config['timeout_ms']]))
+            ->setFactory([DualWriteSessionHandler::class, 'createClient']);
         $container->getDefinition('coatcheck.session_handler')->replaceArgument(0, $client);
         // As the innermost decorator, it stores the same bytes as either handler would on its own.
         $container->register('coatcheck.migration_handler', \SessionHandlerInterface::class)

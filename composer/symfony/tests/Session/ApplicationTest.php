@@ -255,6 +255,13 @@ final class ApplicationTest extends TestCase
         self::assertStringNotContainsString('coatcheck', file_get_contents(self::$directory . '/log'));
     }
 
+    public function testMigrationTimeoutIsIgnoredWithoutStage(): void
+    {
+        $this->config['coatcheck']['migration'] = ['stage' => '%env(default::STAGE)%', 'timeout_ms' => 'invalid'];
+        $this->logIn('laptop', 'alice');
+        self::assertStringContainsString('alice', $this->readStoredData('laptop'));
+    }
+
     private function migrateFromFiles(): void
     {
         $this->config['coatcheck']['migration'] = ['stage' => '%env(default::STAGE)%'];

@@ -41,7 +41,8 @@ final class Settings
     {
         self::rejectUnknownOptions($options, [...self::SAVE_PATH_OPTIONS, 'socket', 'transport']);
         $options += ['socket' => Client::getDefaultSocket()];
-        foreach (self::SAVE_PATH_OPTIONS as $name) {
+        // The transports read coatcheck.timeout_ms themselves, and an override costs time in every call.
+        foreach (array_diff(self::SAVE_PATH_OPTIONS, ['timeout_ms']) as $name) {
             $options[$name] ??= IniSettings::get($name);
         }
         $this->socket = is_string($options['socket'])

@@ -149,12 +149,14 @@ func (g *group) startRaft() error {
 	return nil
 }
 
-// newRaftLogger returns a logger that forwards only errors. The library's other output is of no use
-// to operators.
+// newRaftLogger returns a logger that forwards errors as warnings. The library's other output, such as
+// votes and changes of term, matters only in a bug report.
 func (e *Engine) newRaftLogger(group int) raft.Logger {
 	return &raft.DefaultLogger{Logger: log.New(lineWriter(func(line string) {
 		if text, ok := strings.CutPrefix(line, "ERROR: "); ok {
 			e.cfg.Log.Warn("Raft library error", "group", group, "error", strings.TrimSpace(text))
+		} else {
+			e.cfg.Log.Debug("Raft event", "group", group, "detail", strings.TrimSpace(line))
 		}
 	}), "", 0)}
 }

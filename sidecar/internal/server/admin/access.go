@@ -17,7 +17,7 @@ import (
 //   - If a token is configured, TCP requests other than the health checks must present it as a
 //     bearer token or Basic authentication password.
 //   - Otherwise the listener is on loopback. Local users have read access, and may release locks
-//     only in a single-tenant configuration.
+//     only in a single-tenant configuration. They cannot take profiles.
 //
 // Without a token, the Host header must name a loopback address, which prevents DNS rebinding.
 // Cross-origin writes are always rejected.
@@ -59,9 +59,12 @@ func (s *server) hasValidToken(r *http.Request) bool {
 	return ok && s.cfg.Token != "" && subtle.ConstantTimeCompare(got[:], want[:]) == 1
 }
 
+// isOperator reports whether an authenticated request has proven more than being local.
+func (s *server) isOperator(r *http.Request) bool { return isUnix(r) || s.cfg.Token != "" }
+
 // canRelease reports whether an authenticated request is authorized to release locks.
 func (s *server) canRelease(r *http.Request) bool {
-	return isUnix(r) || s.cfg.Token != "" || s.cfg.SingleTenant
+	return s.isOperator(r) || s.cfg.SingleTenant
 }
 
 // publicPaths are exempt from authentication, for load balancers and container probes.

@@ -14,6 +14,7 @@ import (
 	"log/slog"
 	"net"
 	"net/http"
+	"net/http/pprof"
 	"strconv"
 	"strings"
 	"time"
@@ -66,7 +67,22 @@ func New(cfg Config) http.Handler {
 	mux.HandleFunc("GET /status.js", serveAsset("status.js", "text/javascript; charset=utf-8"))
 	mux.Handle("GET /release", limitConcurrency(s.requireWriteAccess(s.confirmRelease)))
 	mux.Handle("POST /release", limitConcurrency(s.requireWriteAccess(s.handleRelease)))
+	mux.Handle("GET /debug/pprof/", limitConcurrency(s.serveProfile(pprof.Index)))
+	mux.Handle("GET /debug/pprof/profile", limitConcurrency(s.serveProfile(pprof.Profile)))
 	return s.authenticate(mux)
+}
+
+// serveProfile withholds profiles from anonymous local users, because taking one slows the daemon down.
+func (s *server) serveProfile(h http.HandlerFunc) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		if !s.isOperator(r) {
+			http.Error(w, "profiles require a Unix socket or admin_token_file", http.StatusForbidden)
+			return
+		}
+		// A profile may take longer than writeTimeout to record. See extendWriteDeadline for the error.
+		_ = http.NewResponseController(w).SetWriteDeadline(time.Time{})
+		h(w, r)
+	}
 }
 
 const (

@@ -47,7 +47,10 @@ func NewHTTPServer(h http.Handler, log *slog.Logger) *HTTPServer {
 
 		goroutines: make(chan struct{}, maxWaitingConnections+maxServedConnections+maxClosingConnections),
 	}
+	// A CPU profile must not delay a restart, for which PHP's requests are waiting.
+	requests, cancelRequests := context.WithCancel(context.Background())
 	s.Server = &http.Server{
+		BaseContext:    func(net.Listener) context.Context { return requests },
 		Handler:        s.trackServed(http.MaxBytesHandler(h, maxBodyBytes)),
 		ConnContext:    func(ctx context.Context, nc net.Conn) context.Context { return context.WithValue(ctx, connKey{}, nc) },
 		ConnState:      s.trackWaiting,
@@ -56,6 +59,7 @@ func NewHTTPServer(h http.Handler, log *slog.Logger) *HTTPServer {
 		MaxHeaderBytes: maxHeaderBytes,
 		ErrorLog:       slog.NewLogLogger(log.Handler(), slog.LevelWarn),
 	}
+	s.RegisterOnShutdown(cancelRequests)
 	return s
 }
 

@@ -2,6 +2,7 @@ package admin
 
 import (
 	"bufio"
+	"context"
 	"io"
 	"log/slog"
 	"net"
@@ -47,6 +48,19 @@ func TestHTTPServer_LimitsLinesPerRequestNotPerConnection(t *testing.T) {
 		check.Must(t, err)
 		expectOK(t, nc)
 	}
+}
+
+func TestHTTPServer_ShutdownCancelsRequests(t *testing.T) {
+	servers := make(chan *http.Server, 1)
+	nc := serveHTTP(t, func(_ http.ResponseWriter, r *http.Request) {
+		servers <- r.Context().Value(http.ServerContextKey).(*http.Server)
+		<-r.Context().Done() // as a CPU profile does
+	})()
+	io.WriteString(nc, plainRequest)
+	ctx, cancel := context.WithTimeout(t.Context(), check.Timeout)
+	defer cancel()
+	check.Must(t, (<-servers).Shutdown(ctx))
+	expectOK(t, nc)
 }
 
 func TestHTTPServer_IdleConnectionsDoNotDisplaceRequests(t *testing.T) {

@@ -195,14 +195,15 @@ func TestAccessControl(t *testing.T) {
 		addr                net.Addr
 		password            string // sent by the client
 		wantRead, wantWrite int
+		wantProfile         int
 	}{
-		{"loopback", "", 1, tcp, "", 200, 303},
-		{"loopback, several tenants", "", 2, tcp, "", 200, 403},
-		{"a Unix socket, several tenants", "", 2, unix, "", 200, 303},
-		{"a Unix socket, with a token", token, 2, unix, "", 200, 303},
-		{"no token", token, 1, tcp, "", 401, 401},
-		{"a wrong token", token, 1, tcp, "another token of some length", 401, 401},
-		{"valid token", token, 2, tcp, token, 200, 303},
+		{"loopback", "", 1, tcp, "", 200, 303, 403},
+		{"loopback, several tenants", "", 2, tcp, "", 200, 403, 403},
+		{"a Unix socket, several tenants", "", 2, unix, "", 200, 303, 200},
+		{"a Unix socket, with a token", token, 2, unix, "", 200, 303, 200},
+		{"no token", token, 1, tcp, "", 401, 401, 401},
+		{"a wrong token", token, 1, tcp, "another token of some length", 401, 401, 401},
+		{"valid token", token, 2, tcp, token, 200, 303, 200},
 	} {
 		f := newFixture(t)
 		f.cfg.Token, f.cfg.SingleTenant = c.token, c.tenants == 1
@@ -223,6 +224,15 @@ func TestAccessControl(t *testing.T) {
 		for name, auth := range map[string]func(*http.Request){"basic": basic, "bearer": bearer} {
 			if code := send("GET", "/", auth); code != c.wantRead {
 				t.Errorf("%s, %s: GET / returned %d, want %d", c.name, name, code, c.wantRead)
+			}
+			paths := []string{"/debug/pprof/", "/debug/pprof/goroutine"}
+			if c.wantProfile != http.StatusOK {
+				paths = append(paths, "/debug/pprof/profile?seconds=1")
+			}
+			for _, path := range paths {
+				if code := send("GET", path, auth); code != c.wantProfile {
+					t.Errorf("%s, %s: GET %s returned %d, want %d", c.name, name, path, code, c.wantProfile)
+				}
 			}
 			if code := send("POST", "/release", auth); code != c.wantWrite {
 				t.Errorf("%s, %s: POST /release returned %d, want %d", c.name, name, code, c.wantWrite)

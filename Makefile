@@ -27,7 +27,8 @@ test-all: ## Run every suite that has not passed on this code yet, and print a t
 	tools/ci/test-all.sh $(SUITE)
 
 build: ## Build the static binary bin/coatcheck
-	CGO_ENABLED=0 $(GO) build -trimpath -buildvcs=false -ldflags '-s -w' -o bin/coatcheck ./sidecar/cmd/coatcheck
+	CGO_ENABLED=0 $(GO) build -trimpath -buildvcs=false -o bin/coatcheck \
+		-ldflags "-s -w -X github.com/coatcheck/coatcheck/sidecar/internal/cli.commit=$$(tools/packaging/commit.sh)" ./sidecar/cmd/coatcheck
 
 ext: ## Build the PHP extension: phpext-shim/modules/coatcheck.so
 	phpext-shim/build.sh

@@ -1,6 +1,6 @@
 # Minimal image that runs the static coatcheck binary as an unprivileged user.
 #
-#   docker build -f docker/Dockerfile -t coatcheck .
+#   docker build -f docker/Dockerfile --build-arg COMMIT="$(tools/packaging/commit.sh)" -t coatcheck .
 #
 # The base images are build arguments so that the image can be built without a public registry.
 ARG GO_IMAGE=golang:1.26-trixie
@@ -12,7 +12,10 @@ WORKDIR /src
 COPY go.mod go.sum ./
 RUN go mod download
 COPY sidecar ./sidecar
-RUN CGO_ENABLED=0 go build -trimpath -buildvcs=false -ldflags "-s -w" \
+# For --version. The build context has no Git history.
+ARG COMMIT
+RUN CGO_ENABLED=0 go build -trimpath -buildvcs=false \
+    -ldflags "-s -w -X github.com/coatcheck/coatcheck/sidecar/internal/cli.commit=$COMMIT" \
     -o /out/bin/coatcheck ./sidecar/cmd/coatcheck
 COPY LICENSE ./
 COPY tools/packaging/licenses.sh ./tools/packaging/

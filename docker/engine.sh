@@ -132,6 +132,7 @@ select_engine() {
 
 # build_product_images builds coatcheck and coatcheck-php-fpm:default.
 build_product_images() {
-    build_image coatcheck --build-arg "GO_IMAGE=$GO_IMAGE" --build-arg "GOPROXY=$(go env GOPROXY)" -f docker/Dockerfile
+    build_image coatcheck --build-arg "GO_IMAGE=$GO_IMAGE" --build-arg "GOPROXY=$(go env GOPROXY)" \
+        --build-arg COMMIT=test -f docker/Dockerfile
     build_image coatcheck-php-fpm:default --build-arg "PHP_IMAGE=$PHP_IMAGE" -f docker/php-fpm.Dockerfile
 }

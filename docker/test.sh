@@ -150,6 +150,7 @@ check_single_node() {
         die 'the daemon is running, but Docker does not report it as healthy'
     check_documented_image
     check_licenses
+    [[ $(compose exec -T coatcheck coatcheck --version) == *'(commit test)' ]] || die '--version does not name the commit'
     compose exec -T coatcheck coatcheck import --once --force --user 33 /tmp # needs a writable state directory
     check_restore 1 2
     stop_stack

@@ -27,8 +27,8 @@ body:
     attributes:
       label: Environment
       description: >
-        The versions of coatcheck, PHP, the framework or application and the operating system, whether the
-        extension is loaded, and whether the daemon is standalone or part of a cluster.
+        The output of `coatcheck --version`, the versions of PHP, the framework or application and the operating
+        system, whether the extension is loaded, and whether the daemon is standalone or part of a cluster.
     validations:
       required: true
   - type: textarea

@@ -117,7 +117,7 @@ jobs:
         shell: bash
         run: |
           version=$(cat VERSION)
-          docker build -f docker/Dockerfile -t "coatcheck:$version" \
+          docker build -f docker/Dockerfile --build-arg COMMIT="$(tools/packaging/commit.sh)" -t "coatcheck:$version" \
             --label "org.opencontainers.image.source=$GITHUB_SERVER_URL/$GITHUB_REPOSITORY" .
           docker run --rm "coatcheck:$version" --version
           docker save "coatcheck:$version" | gzip >"coatcheck-image_${version}_$ARCH.tar.gz"

@@ -50,7 +50,8 @@ prepare_host() {
 
 # compile_daemon OS/ARCH also collects the licenses, because the linked modules depend on the platform.
 compile_daemon() {
-    GOOS=${1%/*} GOARCH=${1#*/} go build -trimpath -buildvcs=false -ldflags '-s -w' \
+    GOOS=${1%/*} GOARCH=${1#*/} go build -trimpath -buildvcs=false \
+        -ldflags "-s -w -X github.com/coatcheck/coatcheck/sidecar/internal/cli.commit=$("$source/commit.sh")" \
         -o "$work/$1/coatcheck" ./sidecar/cmd/coatcheck
     GOOS=${1%/*} GOARCH=${1#*/} "$source/licenses.sh" >"$work/$1/copyright"
 }

@@ -85,7 +85,7 @@ func NewRoot() *cobra.Command {
 		Use:           "coatcheck",
 		Short:         "Session, lock and cache daemon for PHP",
 		Example:       "  coatcheck serve --socket /run/coatcheck/coatcheck.sock\n  coatcheck lock run nightly -- /usr/local/bin/nightly",
-		Version:       Version,
+		Version:       describeVersion(),
 		SilenceUsage:  true,
 		SilenceErrors: true,
 	}

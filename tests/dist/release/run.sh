@@ -27,8 +27,9 @@ check_checksums() (
 
 # check_daemon FORMAT checks the files that were extracted to $work/FORMAT.
 check_daemon() {
-    local root=$work/$1
-    assert_equal "$1: version" "$("$root/usr/bin/coatcheck" --version)" "coatcheck version $version"
+    local root=$work/$1 reported
+    reported=$("$root/usr/bin/coatcheck" --version)
+    assert_equal "$1: version" "${reported/-dirty/}" "coatcheck version $version (commit $(git rev-parse --short=12 HEAD))"
     assert_line "$root/etc/coatcheck/coatcheck.toml" 'socket_group = "coatcheck-clients"'
     diff -r --exclude copyright --exclude php.ini.example -I 'php.ini.example)' docs "$root/usr/share/doc/coatcheck"
     tests/dist/check-licenses.sh "$root/usr/bin/coatcheck" "$root/usr/share/doc/coatcheck/copyright"

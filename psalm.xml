@@ -62,8 +62,9 @@
         </InvalidThrow>
         <ParamNameMismatch>
             <errorLevel type="suppress">
-                <!-- Its parent class in Symfony already differs from PHP's interfaces. -->
+                <!-- Their parent class in Symfony already differs from PHP's interfaces. -->
                 <file name="composer/symfony/src/Session/CoatcheckSessionHandler.php"/>
+                <file name="composer/symfony/src/Session/DualWriteSessionHandler.php"/>
             </errorLevel>
         </ParamNameMismatch>
         <UnrecognizedStatement>

@@ -126,7 +126,7 @@ class DualWriteHandler implements \SessionHandlerInterface, \SessionIdInterface,
             throw $prefetched;
         }
         $id ??= '';
-        $versions = $prefetched?->id === $id ? $prefetched : $this->completeRead($this->beginRead($id));
+        $versions = $prefetched !== null && $prefetched->id === $id ? $prefetched : $this->completeRead($this->beginRead($id));
         $isOtherVisitor = $this->openArguments !== null && $this->current !== null && $this->current->id !== $id;
         if (!$isOtherVisitor) {
             $this->current = $versions;

@@ -36,12 +36,16 @@ final class DualWriteSessionHandler extends DualWriteHandler implements Existenc
         return $this->coatcheck;
     }
 
-    /** @throws \Exception if the primary's handler does */
+    /**
+     * @throws \Exception if the primary's handler does
+     *
+     * @psalm-suppress MethodSignatureMismatch PHP allows a wider parameter type
+     */
     public function write(#[\SensitiveParameter] ?string $id, #[\SensitiveParameter] string $data): bool
     {
         if ($this->old instanceof DatabaseSessionHandler) {
             // Octane does this only for an unwrapped handler. The row's user_id comes from the container.
-            /** @psalm-suppress ArgumentTypeCoercion the container is the application */
+            /** @psalm-suppress InvalidArgument the container is the application */
             $this->old->setContainer(Container::getInstance());
         }
         return parent::write($id, $data);

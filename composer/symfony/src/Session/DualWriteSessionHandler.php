@@ -44,6 +44,7 @@ final class DualWriteSessionHandler extends AbstractSessionHandler
         if ($stage === null) {
             return $old;
         }
+        /** @psalm-suppress InternalMethod nothing else reveals the wrapped handler */
         if (ini_get('session.save_handler') === 'coatcheck' && $old instanceof StrictSessionHandler && $old->isWrapper()) {
             throw DualWriteHandler::createSelfMigrationError();
         }

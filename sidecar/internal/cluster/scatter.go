@@ -29,9 +29,15 @@ type subrequest struct {
 
 // splitByLeader returns one subrequest for each leader of the given shards.
 func (ex *Executor) splitByLeader(c command.Command, shards command.ShardSet) []*subrequest {
+	// Routes change concurrently, and a group must not be divided: it deduplicates by request ID, so it
+	// would answer its second subrequest with the response to the first.
+	var routes [membership.Groups]routing.Route
+	for group := range routes {
+		routes[group] = ex.routes.Route(group)
+	}
 	byLeader := make(map[routing.Route]*subrequest)
 	for shard := range shards.All() {
-		route := ex.routes.Route(membership.GroupOf(shard)) // loaded once: it may change concurrently
+		route := routes[membership.GroupOf(shard)]
 		sub := byLeader[route]
 		if sub == nil {
 			sub = &subrequest{route: route, cmd: command.Clone(c)}

@@ -66,7 +66,8 @@ func TestExecuteBatch_ReportsOutcomePerCommand(t *testing.T) {
 	})
 }
 
-func TestSplitByLeader_CoversAllShardsWhileLeadersChange(t *testing.T) {
+// A group would answer its second subrequest with the cached response to the first.
+func TestSplitByLeader_AssignsEachGroupOnceWhileLeadersChange(t *testing.T) {
 	ex := newAgent(nil)
 	var stopped atomic.Bool
 	var elections sync.WaitGroup
@@ -74,13 +75,21 @@ func TestSplitByLeader_CoversAllShardsWhileLeadersChange(t *testing.T) {
 	defer stopped.Store(true)
 	elections.Go(func() {
 		for term := uint64(2); !stopped.Load(); term++ {
-			ex.setLeader(membership.Groups-1, (1+term%2)<<32, term)
+			for group := range membership.Groups {
+				ex.setLeader(group, (1+term%2)<<32, term)
+			}
 		}
 	})
 	for range 10_000 {
 		missing := command.AllShards()
+		var assigned uint64
 		for _, sub := range ex.splitByLeader(&command.Flush{}, command.AllShards()) {
 			missing.Remove(sub.shards)
+			groups := groupsOf(sub.cmd)
+			if assigned&groups != 0 {
+				t.Fatalf("groups %x are in two subrequests", assigned&groups)
+			}
+			assigned |= groups
 		}
 		if missing != (command.ShardSet{}) {
 			t.Fatalf("shards %x are in no subrequest", missing)

@@ -32,6 +32,13 @@ final class FacadeMockTest extends LaravelTestCase
         self::assertSame(99, RateLimiter::hit('key'));
     }
 
+    public function testRateLimiterOnMockedCache(): void
+    {
+        Cache::shouldReceive('driver')->andReturn(\Mockery::mock(Repository::class));
+        RateLimiter::for('uploads', static fn () => 'limit');
+        self::assertSame('limit', RateLimiter::limiter('uploads')());
+    }
+
     public function testSessionDuringMigration(): void
     {
         $app = $this->createApplication(['session.driver' => 'array', 'coatcheck.migration.stage' => 'shadow']);

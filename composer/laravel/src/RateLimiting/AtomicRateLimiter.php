@@ -8,6 +8,7 @@ use Coatcheck\Laravel\Cache\Arguments;
 use Coatcheck\Laravel\Cache\CoatcheckStore;
 use Illuminate\Cache\RateLimiter;
 use Illuminate\Contracts\Cache\Repository;
+use Mockery\LegacyMockInterface;
 
 /**
  * A rate limiter that records a hit in one round trip. Each counter is created atomically with its
@@ -25,7 +26,8 @@ class AtomicRateLimiter extends RateLimiter
     /** Returns a replacement for the default limiter if that uses a coatcheck store. */
     public static function replaceDefault(RateLimiter $limiter): RateLimiter
     {
-        $store = $limiter->cache->getStore();
+        /** @psalm-suppress TypeDoesNotContainType Mockery is not installed */
+        $store = $limiter->cache instanceof LegacyMockInterface ? null : $limiter->cache->getStore();
         if ($limiter::class !== RateLimiter::class || !$store instanceof CoatcheckStore) {
             return $limiter;
         }

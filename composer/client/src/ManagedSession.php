@@ -27,6 +27,7 @@ final class ManagedSession
     private ?SessionOpenResult $opened = null;
     private SessionLockState $lockState = SessionLockState::NotNeeded;
     private bool $isReadonly = false;
+    private bool $wasRejected = false;
     private string $data = '';
 
     /** The locking mode that open() used. */
@@ -81,6 +82,12 @@ final class ManagedSession
     public function isReadonly(): bool
     {
         return $this->isReadonly;
+    }
+
+    /** Reports whether the daemon rejected the last commit, which handlers ignore if nothing had changed. */
+    public function wasRejected(): bool
+    {
+        return $this->wasRejected;
     }
 
     /** Makes the session read-only until the next open(). */
@@ -323,9 +330,11 @@ final class ManagedSession
             $params += $isBookkeeping && $this->revision !== 0 ? ['bookkeeping' => true] : [];
         }
         $this->hasUnsavedId = false; // a failed write must not be followed by an empty one
+        $this->wasRejected = false;
         try {
             $this->revision = $this->sendCommit($params, $onDemand, $isTouch ? null : $resolve);
         } catch (RefusedException $rejection) {
+            $this->wasRejected = true;
             if ($release) {
                 $this->endHold(SessionLockState::Lost);
             }
@@ -372,18 +381,21 @@ final class ManagedSession
     /**
      * Deletes the session. Requests that have already read it can no longer write it.
      *
+     * @return bool false if the session has ended since this request read it
+     *
      * @throws CoatcheckException if the request fails
      */
-    public function destroy(): void
+    public function destroy(): bool
     {
         $this->hasUnsavedId = false;
         try {
-            $this->client->destroySession($this->id, $this->usableToken(), $this->options->prefix, $this->copy);
+            $wasFound = $this->client->destroySession($this->id, $this->usableToken(), $this->options->prefix, $this->copy);
         } catch (ProtocolException $exception) {
             $this->endHold(SessionLockState::Lost); // the connection was closed
             throw $exception;
         }
         $this->endHold(SessionLockState::Released);
+        return $wasFound || $this->revision === 0;
     }
 
     /**

@@ -4,6 +4,11 @@ declare(strict_types=1);
 
 namespace Coatcheck\Laravel\Tests;
 
+use Coatcheck\Client\Client;
+use Coatcheck\Client\SessionOptions;
+use Coatcheck\Client\Tests\Support\SpyTransport;
+use Coatcheck\Laravel\Session\CoatcheckSessionHandler;
+use Coatcheck\Laravel\Session\CurrentRequest;
 use Coatcheck\Laravel\Tests\Support\DifferentialTestCase;
 use Coatcheck\Laravel\Tests\Support\Site;
 use Illuminate\Auth\GenericUser;
@@ -78,6 +83,43 @@ final class KeptIdTest extends DifferentialTestCase
             $older->put('cart', 'pen');
         });
         self::assertSame(self::LOGGED_IN, $this->readSession($id));
+    }
+
+    public function testOlderRequestCannotUndoLogoutByKeepingItsId(): void
+    {
+        $id = $this->fillCart();
+        $cookie = $this->request($id, function (Store $older, Application $app) use ($id): void {
+            $this->request($id, static fn (Store $session) => $session->invalidate());
+            self::logIn($older, $app);
+            self::logIn($older, $app);
+        });
+        self::assertNull($cookie);
+        self::assertSame([], $this->readSession($id));
+        self::assertStringContainsString('"reason":"destroyed"', $this->log->lines[0]);
+    }
+
+    public function testFirstRequestOfVisitorKeepsItsId(): void
+    {
+        self::assertSame(['user' => 7], $this->readSession($this->request(null, self::logIn(...))));
+    }
+
+    /** The second login of a double click destroys the ID again, and is itself rejected. */
+    public function testLoginSurvivesDestructionDuringItsWrite(): void
+    {
+        $id = $this->fillCart();
+        $opens = 0;
+        $transport = new SpyTransport($this->client(), function (string $method) use ($id, &$opens): void {
+            if ($method === 'session.open' && ++$opens === 2) {
+                $this->client()->destroySession($id, prefix: $this->prefix);
+            }
+        });
+        $options = new SessionOptions(['prefix' => $this->prefix, 'locking' => false]);
+        $handler = new CoatcheckSessionHandler(new Client($transport), $options, new CurrentRequest(), $this->log);
+        $site = $this->createSite();
+        $site->app->make('session')->extend('coatcheck', fn () => $handler);
+        $site->handle($id, self::logIn(...));
+        self::assertSame(self::LOGGED_IN, $this->readSession($id));
+        self::assertSame(3, $opens);
     }
 
     public function testLoginCannotUndoLaterLogout(): void
@@ -158,9 +200,11 @@ final class KeptIdTest extends DifferentialTestCase
     /** Returns the response's session cookie. */
     private function request(?string $id, \Closure $action): ?string
     {
+        $outer = Application::getInstance();
         $site = $this->createSite();
         $cookies = $site->handle($id, $action);
         $site->app->terminate();
+        Application::setInstance($outer);
         return $cookies['laravel_session'] ?? null;
     }
 

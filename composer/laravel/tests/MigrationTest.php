@@ -134,6 +134,16 @@ final class MigrationTest extends LaravelTestCase
         self::assertStringContainsString('login_web', $this->client()->openSession($id, prefix: $this->prefix)->data);
     }
 
+    public function testLiveKeepsPollFromUndoingLogoutInOldStore(): void
+    {
+        $id = $this->logIn('live');
+        $logOut = fn () => $this->visit($id, static fn (Store $session) => $session->invalidate(), $this->configure('live'));
+
+        $this->visit($id, $logOut, $this->configure('live'));
+
+        self::assertFileDoesNotExist("$this->directory/$id");
+    }
+
     public function testLiveRevertsRejectedWriteOfCommand(): void
     {
         $id = $this->logIn('live');

@@ -31,6 +31,7 @@ final class ThrowsTagsTest extends TestCase
         'CreatesLimiters' => ['funnel', 'throttle'],
         'CurrentRequest' => ['__construct', 'isAbsent', 'identity', 'isRouted', 'isReadOnly', 'usesMergeMode', 'isOtherVisitor', 'session'],
         'DefaultPrefix' => ['derive'],
+        'DestroyedIds' => ['add', 'markReplaced', 'isReplaced', 'clear'],
         'DualWriteSessionHandler' => ['coatcheckHandler', 'setExists'],
         'FlushesLocks' => ['hasSeparateLockStore'],
         'HandlerRegistry' => ['__construct', 'selectHandler', 'endRequest'],

@@ -290,7 +290,8 @@ class DualWriteHandler implements \SessionHandlerInterface, \SessionIdInterface,
                 $coatcheckResult = $this->callCoatcheck('write', $id, fn () => $save($this->coatcheck, $inCoatcheck));
             }
         } finally {
-            $isOnlyInSecondary = $this->stage === Stage::Live && $coatcheckResult === false && $oldResult !== false;
+            $isRejected = $coatcheckResult === false || $this->coatcheck->findSession($id)?->wasRejected() === true;
+            $isOnlyInSecondary = $this->stage === Stage::Live && $isRejected && $oldResult !== false;
             if ($isOnlyInSecondary) {
                 $this->callOldStore('revert', $id, fn () => $this->revertOldStore($id));
             }

@@ -45,6 +45,9 @@ use Symfony\Component\HttpFoundation\Response;
  */
 final class CoatcheckSessionHandler implements ManagedSessionHandlerInterface, ExistenceAwareInterface
 {
+    /** Browsers send about this many concurrent requests, each of which may destroy the ID once. */
+    private const MAX_RESTORE_ATTEMPTS = 6;
+
     /** @var array<string, ManagedSession|null> indexed by ID; null if this request destroyed it */
     private array $sessions = [];
 
@@ -71,12 +74,7 @@ final class CoatcheckSessionHandler implements ManagedSessionHandlerInterface, E
     /** True from the generation of a new ID until an unread ID is written. */
     private bool $expectsNewId = false;
 
-    /**
-     * @var array<string, bool> the IDs that the application's store has destroyed since it was started. True
-     *     once Laravel has generated another, after which the store has that ID only by the application's choice
-     */
-    private array $isReusable = [];
-
+    private readonly DestroyedIds $destroyedIds;
     private readonly ReplacedIds $replacedIds;
     private readonly SessionHistory $history;
 
@@ -88,6 +86,7 @@ final class CoatcheckSessionHandler implements ManagedSessionHandlerInterface, E
         private readonly Payload $payload = new Payload(),
         private readonly Labeler $labeler = new Labeler(),
     ) {
+        $this->destroyedIds = new DestroyedIds();
         $this->replacedIds = new ReplacedIds($client, $options->waitSeconds);
         $this->history = new SessionHistory($options);
     }
@@ -155,7 +154,7 @@ final class CoatcheckSessionHandler implements ManagedSessionHandlerInterface, E
             $this->lastError = null;
         }
         if ($this->isStoreId($id)) {
-            $this->isReusable = [];
+            $this->destroyedIds->clear();
         }
         $isReadOnly = $this->request->isReadOnly();
         if ($this->request->isAbsent()) {
@@ -197,8 +196,8 @@ final class CoatcheckSessionHandler implements ManagedSessionHandlerInterface, E
         if ($id === null || !SessionParams::isValidId($id)) {
             return false;
         }
-        if (($this->isReusable[$id] ?? false) && $this->isStoreId($id)) {
-            $this->reuseDestroyedId($id);
+        if ($this->destroyedIds->isReplaced($id) && $this->isStoreId($id)) {
+            return $this->writeRestoredId($id, $data);
         }
         if (!array_key_exists($id, $this->sessions)) {
             $session = $this->history->find($id);
@@ -226,9 +225,9 @@ final class CoatcheckSessionHandler implements ManagedSessionHandlerInterface, E
             return true;
         }
         $session = $this->sessions[$id] ?? $this->history->find($id) ?? $this->createSession($id);
-        $session->destroy();
+        $wasIntact = $session->destroy();
         if ($this->isStoreId($id)) {
-            $this->isReusable[$id] = false;
+            $this->destroyedIds->add($id, $wasIntact);
         }
         if (!array_key_exists($id, $this->sessions) && $this->request->isAbsent()) {
             $this->history->remember($session);
@@ -288,10 +287,14 @@ final class CoatcheckSessionHandler implements ManagedSessionHandlerInterface, E
         }
     }
 
-    /** @internal */
-    public function findSession(#[\SensitiveParameter] string $id): ?ManagedSession
+    /**
+     * Returns an unopened session for an unknown or destroyed ID, so that any rejected dual write can be reverted.
+     *
+     * @internal
+     */
+    public function findSession(#[\SensitiveParameter] string $id): ManagedSession
     {
-        return $this->sessions[$id] ?? $this->history->find($id) ?? $this->findCreated($id);
+        return $this->sessions[$id] ?? $this->history->find($id) ?? $this->findCreated($id) ?? $this->createSession($id);
     }
 
     /** The daemon removes expired sessions itself. */
@@ -310,7 +313,7 @@ final class CoatcheckSessionHandler implements ManagedSessionHandlerInterface, E
         $this->expectsNewId = !$value;
         $this->predecessors = $value ? [] : array_values(array_filter($this->sessions));
         if (!$value) {
-            $this->isReusable = array_fill_keys(array_keys($this->isReusable), true);
+            $this->destroyedIds->markReplaced();
         }
         return $this;
     }
@@ -346,8 +349,28 @@ final class CoatcheckSessionHandler implements ManagedSessionHandlerInterface, E
         return $this->request->session()?->getId() === $id;
     }
 
-    /** Begins a new session under the ID. Only this one gets a fencing token that follows the destruction. */
-    private function reuseDestroyedId(string $id): void
+    /**
+     * Writes an ID that migrate() has destroyed, and that the application has chosen as the new one.
+     * Only the request that has itself ended the session may do so.
+     */
+    private function writeRestoredId(string $id, string $data): bool
+    {
+        try {
+            $this->destroyedIds->assertWasIntact($id);
+            $this->recreateSession($id, $data);
+        } catch (RefusedException $e) {
+            $this->isStale[$id] = $e->getReason() === Reason::DESTROYED;
+            $this->reportRejectedWrite($id, $e);
+            return false;
+        }
+        $this->destroyedIds->clear();
+        $this->expectsNewId = false;
+        unset($this->isStale[$id]);
+        return true;
+    }
+
+    /** Stores a session with a new fencing token, so that older requests stay fenced. */
+    private function recreateSession(string $id, string $data): void
     {
         $session = $this->createSession($id);
         if (array_key_exists($id, $this->sessions)) {
@@ -355,16 +378,23 @@ final class CoatcheckSessionHandler implements ManagedSessionHandlerInterface, E
         } else {
             $this->history->remember($session);
         }
-        $session->open(match (true) {
+        $locking = match (true) {
             $this->request->isAbsent() => $this->history->lockingMode(),
             $this->request->usesMergeMode() => SessionOptions::MERGE,
             default => null,
-        });
-        if ($session->lacksLock()) {
-            $this->logLockTimeout($session, $session->isReadonly() ? 'in read-only mode' : 'without the lock');
+        };
+        // A concurrent login destroys the ID again and is then rejected, so this one must prevail.
+        for ($attempt = 1;; $attempt++) {
+            $session->open($locking);
+            try {
+                $session->commit($data, $this->findLabel($data));
+                return;
+            } catch (RefusedException $e) {
+                if ($e->getReason() !== Reason::DESTROYED || $attempt === self::MAX_RESTORE_ATTEMPTS) {
+                    throw $e;
+                }
+            }
         }
-        unset($this->isReusable[$id], $this->isStale[$id]);
-        $this->expectsNewId = false;
     }
 
     private function findCreated(string $id): ?ManagedSession
@@ -376,7 +406,7 @@ final class CoatcheckSessionHandler implements ManagedSessionHandlerInterface, E
     {
         $session = $this->findSession($id);
         unset($this->sessions[$id]);
-        $session = $session?->isOwnedByProcess() ? $session : $this->createSession($id);
+        $session = $session->isOwnedByProcess() ? $session : $this->createSession($id);
         $staysReadOnly = $isReadOnly && $session->isReadonly();
         $opened = $this->history->read($session);
         if ($staysReadOnly) {

@@ -1,5 +1,5 @@
 --TEST--
-A process uses a single connection, which is close-on-exec
+A process uses a single connection and liveness descriptor, which are close-on-exec
 --SKIPIF--
 <?php
 if (!is_dir('/proc/self/fdinfo')) {
@@ -9,27 +9,31 @@ if (!is_dir('/proc/self/fdinfo')) {
 --FILE--
 <?php
 require __DIR__ . '/support.inc';
-function sockets(): array
+
+/** Returns the fdinfo file of each descriptor, by its target. */
+function list_descriptors(): array
 {
-    $sockets = [];
+    $descriptors = [];
     foreach (glob('/proc/self/fd/*') as $link) {
-        $target = (string) @readlink($link);
-        if (str_starts_with($target, 'socket:')) {
-            $sockets[$target] = str_replace('/fd/', '/fdinfo/', $link);
+        $target = @readlink($link);
+        if ($target !== false) {
+            $descriptors[$target] = str_replace('/fd/', '/fdinfo/', $link);
         }
     }
-    return $sockets;
+    ksort($descriptors);
+    return $descriptors;
 }
-$daemon = new Daemon();
-$before = sockets();
+
+$daemon = new Daemon(durable: true);
+$before = list_descriptors();
 for ($i = 0; $i < 10; $i++) {
     coatcheck_call('server.ping');
 }
-$new = array_diff_key(sockets(), $before);
-var_dump(count($new));
-preg_match('/^flags:\s+(\d+)/m', file_get_contents(current($new)), $flags);
-var_dump((octdec($flags[1]) & 02000000) !== 0);
+foreach (array_diff_key(list_descriptors(), $before) as $target => $info) {
+    preg_match('/^flags:\s+(\d+)/m', file_get_contents($info), $flags);
+    echo $target, octdec($flags[1]) & 02000000 ? " is close-on-exec\n" : " is inherited\n";
+}
 ?>
---EXPECT--
-int(1)
-bool(true)
+--EXPECTF--
+/%s is close-on-exec
+socket:[%d] is close-on-exec

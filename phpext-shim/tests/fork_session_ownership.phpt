@@ -26,6 +26,15 @@ pcntl_waitpid($pid, $status);
 
 var_dump($daemon->countLocks(), coatcheck_session_info()['locked']);
 var_dump(session_write_close(), read_session($daemon->socket, 'family'), $daemon->countLocks());
+
+start_session('family');
+$pid = fork_child(function () {
+    ob_clean(); // the parent prints its own output
+    session_destroy();
+});
+pcntl_waitpid($pid, $status);
+echo 'destroyed by the child: ', json_encode(read_session($daemon->socket, 'family')), ', locks: ', $daemon->countLocks(), "\n";
+session_abort();
 ?>
 --EXPECTF--
 
@@ -45,3 +54,4 @@ bool(true)
 bool(true)
 string(16) "by|s:6:"parent";"
 int(0)
+destroyed by the child: null, locks: 1

@@ -60,6 +60,12 @@ echo 'ended: ', coatcheck_call('session.end', $others), "\n";
 session_write_close();
 echo 'remaining: ', stored_label('tablet'), "\n";
 echo 'after a logout: ', write_session('tablet', ['user' => null]), "\n";
+
+write_session('customer', ['user' => ['id' => 7]]);
+start_session('guest');
+(new SessionHandler())->write('customer', 'edited');
+session_write_close();
+echo 'written from another session: ', stored_label('customer'), "\n";
 ?>
 --EXPECT--
 without the setting: none
@@ -73,3 +79,4 @@ the next session of this request: none
 ended: 7
 remaining: 42
 after a logout: none
+written from another session: 7

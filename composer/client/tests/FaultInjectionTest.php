@@ -262,13 +262,15 @@ final class FaultInjectionTest extends TestCase
             fwrite($connection, FakeServer::encodeResponse(FakeServer::readId($connection), true));
             FakeServer::readId($connection); // server.set_liveness
             fwrite($connection, FakeServer::encodeResponse(FakeServer::readId($connection), ['fencing_token' => 1, 'waited_ms' => 0]));
+            fwrite($connection, self::encodeUnavailable(FakeServer::readId($connection), 'starting')); // is retried
             return self::encodeUnavailable(FakeServer::readId($connection), 'undecided');
         });
         $client = $this->createClient();
         $client->call('server.ping');
         unlink($client->getTransport()->socket()); // the server cannot serve a liveness connection as well
         $client->acquireLock('name', 'token', 30.0, bound: true);
-        Thrown::by(static fn () => $client->get('key'), UnavailableException::class);
+        $exception = Thrown::by(static fn () => $client->get('key'), UnavailableException::class);
+        self::assertSame('undecided', $exception->getReason());
     }
 
     /**

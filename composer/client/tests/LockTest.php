@@ -119,6 +119,19 @@ final class LockTest extends TestCase
         self::assertGreaterThan($token, (int) $waiter->wait());
     }
 
+    public function testSeededRandomGeneratorDoesNotRepeatTokens(): void
+    {
+        $first = $this->createLock();
+        try {
+            mt_srand(1);
+            $first->acquire();
+            mt_srand(1);
+            self::assertFalse($this->createLock()->tryAcquire());
+        } finally {
+            mt_srand();
+        }
+    }
+
     public function testForkedChildDoesNotInheritTheLock(): void
     {
         $lock = $this->createLock();
@@ -182,7 +195,8 @@ final class LockTest extends TestCase
         $daemon->kill();
         $daemon->restart();
         self::assertSame($token, $lock->fencingToken());
-        Client::endRequest();
+        // Client::endRequest() would release the lock by name, even if it were not bound.
+        self::connect($daemon->socket)->call('server.end_request');
         Thrown::by($lock->release(...), LockLostException::class);
     }
 

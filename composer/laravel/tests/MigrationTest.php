@@ -15,6 +15,7 @@ use Coatcheck\Laravel\Tests\Support\Site;
 use Illuminate\Auth\GenericUser;
 use Illuminate\Foundation\Application;
 use Illuminate\Session\ArraySessionHandler;
+use Illuminate\Session\ExistenceAwareInterface;
 use Illuminate\Session\SessionManager;
 use Illuminate\Session\Store;
 use PHPUnit\Framework\Attributes\DataProvider;
@@ -183,6 +184,27 @@ final class MigrationTest extends LaravelTestCase
 
         self::assertStringContainsString('cart', $old->read($id));
         self::assertSame($old->read($id), $this->client()->openSession($id, prefix: $this->prefix)->data);
+    }
+
+    /** Otherwise the database driver would update a row that does not exist, and lose the login. */
+    public function testOldStoreLearnsThatRegeneratedSessionIsNew(): void
+    {
+        // See setUpBeforeClass() for the warning.
+        $old = @new class (10) extends ArraySessionHandler implements ExistenceAwareInterface {
+            public bool $exists = true;
+
+            public function setExists($value): static
+            {
+                $this->exists = $value;
+                return $this;
+            }
+        };
+        $site = new Site($this->createApplication(['session.driver' => 'custom'] + $this->configure('shadow')));
+        $site->app->make('session')->extend('custom', fn () => $old);
+
+        $site->handle(null, static fn (Store $session) => $session->regenerate());
+
+        self::assertFalse($old->exists);
     }
 
     public function testNothingIsWrappedWithoutStageOrStore(): void

@@ -190,6 +190,25 @@ final class MigrationTest extends SessionTestCase
         self::assertStringEqualsFile("$this->directory/encoded_" . self::ID, base64_encode('n|i:1;'));
     }
 
+    public function testOldStoreIsNotWrittenAfterFailedRead(): void
+    {
+        $file = "$this->directory/encoded_" . self::ID;
+        file_put_contents($file, base64_encode('n|i:7;'));
+
+        self::assertSame('1', $this->start('live', 'count', ['handler' => 'unreadable'])->body());
+        self::assertStringEqualsFile($file, base64_encode('n|i:7;'));
+    }
+
+    public function testWriteThatFailsInShadowDoesNotReachCoatcheck(): void
+    {
+        $this->start('shadow', 'count', ['handler' => 'none'])->wait();
+
+        $response = $this->start('shadow', 'count,close', ['handler' => 'false'])->wait();
+
+        self::assertStringContainsString('Failed to write session data', $response);
+        self::assertSame('n|i:1;', $this->readStoredData(self::ID, $this->directory));
+    }
+
     public function testFullRedisStillServesUnchangedSession(): void
     {
         $redis = $this->startRedis();

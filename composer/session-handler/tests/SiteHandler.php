@@ -9,7 +9,7 @@ namespace Coatcheck\Session\Tests;
  */
 final class SiteHandler implements \SessionHandlerInterface, \SessionIdInterface
 {
-    /** @param string $fault how writes fail: "false", "warning", "exception", or "none" */
+    /** @param string $fault "none", "unreadable", or how writes fail: "false", "warning" or "exception" */
     public function __construct(private readonly string $fault)
     {
     }
@@ -34,8 +34,11 @@ final class SiteHandler implements \SessionHandlerInterface, \SessionIdInterface
         return is_file(self::locate($id));
     }
 
-    public function read(string $id): string
+    public function read(string $id): string|false
     {
+        if ($this->fault === 'unreadable') {
+            return false;
+        }
         setcookie('old_store', 'read');
         return is_file(self::locate($id)) ? base64_decode(file_get_contents(self::locate($id))) : '';
     }
@@ -43,7 +46,7 @@ final class SiteHandler implements \SessionHandlerInterface, \SessionIdInterface
     public function write(string $id, string $data): bool
     {
         return match ($this->fault) {
-            'none' => file_put_contents(self::locate($id), base64_encode($data)) !== false,
+            'none', 'unreadable' => file_put_contents(self::locate($id), base64_encode($data)) !== false,
             'false' => false,
             'warning' => file_put_contents("/nonexistent/$id?auth=secret", $data),
             'exception' => throw new \RuntimeException("query with $data", 0, new \Exception("key $id\nrow with $data")),

@@ -4,13 +4,16 @@ declare(strict_types=1);
 
 namespace Coatcheck\Symfony\Tests\Session;
 
+use Coatcheck\BusyException;
 use Coatcheck\Client\Client;
 use Coatcheck\Client\Tests\Support\CgiRequest;
 use Coatcheck\Client\Tests\Support\ChildProcess;
 use Coatcheck\Client\Tests\Support\Daemon;
 use Coatcheck\Client\Tests\Support\SessionHandlerContract;
 use Coatcheck\Client\Tests\Support\TestEnvironment;
+use Coatcheck\Client\Tests\Support\Thrown;
 use Coatcheck\Symfony\Session\CoatcheckSessionHandler;
+use Coatcheck\Symfony\Session\DualWriteSessionHandler;
 use Symfony\Component\HttpFoundation\Request;
 use Symfony\Component\HttpFoundation\RequestStack;
 use Symfony\Component\HttpFoundation\Session\Session;
@@ -133,6 +136,34 @@ final class CoatcheckSessionHandlerTest extends SessionHandlerContract
         $this->store('concurrent write');
         self::assertFalse($handler->write($this->id, ''));
         self::assertSame('concurrent write', $this->readStoredData());
+    }
+
+    public function testWriteAfterFailedReadIsRejected(): void
+    {
+        $this->store('data');
+        $holder = $this->createLockHolder();
+        $handler = $this->createHandler(['lock_wait' => 0, 'lock_failure' => 'fail']);
+        Thrown::by(fn () => $handler->read($this->id), BusyException::class);
+        $holder->close();
+        self::assertFalse($handler->write($this->id, 'blind'));
+        self::assertStringContainsString('the preceding read failed', implode("\n", $this->log->lines));
+        self::assertSame('data', $this->readStoredData());
+    }
+
+    public function testFailedReadOfOldStoreThrowsInShadowStage(): void
+    {
+        // Symfony's own handlers cannot return false, but an application's can.
+        $old = new class () extends \SessionHandler {
+            public function read(string $id): string|false
+            {
+                return false;
+            }
+        };
+        $coatcheck = $this->createHandler();
+        $handler = DualWriteSessionHandler::wrap('shadow', $old, $coatcheck);
+        $exception = Thrown::by(fn () => $handler->read($this->id), \RuntimeException::class);
+        self::assertSame('Failed to read the session from the old store.', $exception->getMessage());
+        $coatcheck->close();
     }
 
     public function testFatalErrorDuringDecodePreservesSessionAndCookie(): void

@@ -121,12 +121,13 @@ run_units() {
 }
 run_race() { short=false CGO_ENABLED=1 run_units -race; }
 
-# run_phpt ARGUMENT... records the tests that lack a prerequisite, but not those that Valgrind rules out.
+# run_phpt ARGUMENT... records the tests that lack a prerequisite, but not those that Valgrind or
+# the version of PHP rules out. The suite `matrix` covers the other versions.
 run_phpt() {
     local output skips
     output=$(phpext-shim/test.sh "$@" 2>&1)
     printf '%s\n' "$output"
-    skips=$(sed -n '/under Valgrind$/ !s/.*SKIP.* reason: //p' <<<"$output" | tee -a "$COATCHECK_TEST_SKIPS")
+    skips=$(sed -nE '/(under Valgrind|requires PHP [0-9.]+)$/ !s/.*SKIP.* reason: //p' <<<"$output" | tee -a "$COATCHECK_TEST_SKIPS")
     [[ -z ${CI:-} || -z $skips ]]
 }
 run_extension() {

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 	"github.com/coatcheck/coatcheck/tools/dev/check"
 )
 
@@ -44,5 +45,21 @@ func TestBatch_PacketsShareResponse(t *testing.T) {
 	})
 	if sent := sim.packets - before; sent != 1 {
 		t.Errorf("the pings were answered in %d packets, want 1", sent)
+	}
+}
+
+func TestBatch_ProposesWriteThatPrecedesRead(t *testing.T) {
+	sim := newSimulation(t, 1, 1)
+	sim.awaitConvergence()
+	e := sim.nodes[0].engine
+	before := e.groups[0].log.lastPosition()
+	e.Batch(func(b *Batch) {
+		_, _, err := b.Execute(setnx(keysInGroup(0, 1)[0], 1))
+		check.Must(t, err)
+		_, _, err = b.Execute(&command.Get{Header: command.ForKey(simKeyspace, keysInGroup(1, 1)[0])})
+		check.Must(t, err)
+	})
+	if e.groups[0].log.lastPosition() == before {
+		t.Error("the write was left for the next event")
 	}
 }

@@ -199,3 +199,33 @@ func TestLeases_HeartbeatResponseEchoesOnlyItsLeadersClock(t *testing.T) {
 		})
 	}
 }
+
+// A group has two or four voters while it grows or moves.
+func TestLeases_NeedMoreThanHalfOfTheVoters(t *testing.T) {
+	g := &group{}
+	var voters []uint64
+	for i, want := range []int64{10, 10, 20, 20, 30} {
+		id := uint64(i + 1)
+		voters = append(voters, id)
+		g.follower(id).ackedHeartbeat = 10 * int64(id)
+		if got := g.quorumAckTimeOf(voters); got != want {
+			t.Errorf("%d voters: the quorum acknowledged at %d, want %d", len(voters), got, want)
+		}
+	}
+}
+
+// A restarted voter does not know whether the leader still relies on its last heartbeat response.
+func TestLeases_RestartDoesNotReleaseVotes(t *testing.T) {
+	sim := newSimulation(t, 1, 3)
+	sim.awaitConvergence()
+	_, others := sim.leaderOf(0)
+	voter, candidate := others[0], others[1]
+	voter.kill()
+	voter.start()
+	g := &voter.engine.groups[0]
+	term := g.log.hardState.GetTerm() + 1
+	requestVote(candidate, voter, term, g.log.lastPosition())
+	if state := g.log.hardState; state.GetTerm() == term && state.GetVote() != raft.None {
+		t.Errorf("hard state is %v, want no vote in term %d", state, term)
+	}
+}

@@ -407,3 +407,43 @@ func (d volatileDir) OpenFile(name string, flag int, perm os.FileMode) (fsutil.F
 func (volatileDir) Allocate(fsutil.File, int64) error { return errors.ErrUnsupported }
 func (volatileDir) Sync() error                       { return nil }
 func (volatileFile) Sync() error                      { return nil }
+
+// afterSyncFile calls a function between the end of an fsync and its return.
+type afterSyncFile struct {
+	fsutil.File
+	after func()
+}
+
+func (f afterSyncFile) Sync() error {
+	defer f.after()
+	return f.File.Sync()
+}
+
+// Otherwise, the loss of that write in a power failure would be taken for corruption.
+func TestWatermark_ExcludesWriteDuringFsync(t *testing.T) {
+	cfg, disk := newFaultyDisk(t, t.TempDir())
+	s, j := mustOpen(t, cfg)
+	defer crash(j)
+	set(t, s, j, "k", "synced")
+	j.seg.file = afterSyncFile{File: j.seg.file, after: func() { set(t, s, j, "k", "unsynced") }}
+	j.syncSegment()
+	check.Must(t, j.watermark.sync())
+	dir := t.TempDir()
+	check.Must(t, disk.Crash(dir, faultfs.LoseAll))
+	assertRecovered(t, Config{Dir: dir}, "k", "synced")
+}
+
+// Replay reaches a segment only through the trailer of the previous one.
+func TestRotate_SyncsTrailerBeforeNextWrite(t *testing.T) {
+	cfg, disk := newFaultyDisk(t, t.TempDir())
+	cfg.Fsync = Always
+	s, j := mustOpen(t, cfg)
+	defer crash(j)
+	set(t, s, j, "k", "before")
+	_, err := j.rotate()
+	check.Must(t, err)
+	set(t, s, j, "k", "after")
+	dir := t.TempDir()
+	check.Must(t, disk.Crash(dir, faultfs.LoseAll))
+	assertRecovered(t, Config{Dir: dir}, "k", "after")
+}

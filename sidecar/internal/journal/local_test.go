@@ -250,3 +250,20 @@ func TestLocal_RepeatedDestroyIsNotDurableEither(t *testing.T) {
 		}
 	}
 }
+
+// The second attempt changes nothing, but a restart would still bring the lock back.
+func TestLocal_RepeatedReleaseIsNotDurableEither(t *testing.T) {
+	cfg, disk := newFaultyDisk(t, t.TempDir())
+	s, j := mustOpen(t, cfg)
+	defer crash(j)
+	local := NewLocal(s, func() int64 { return now }, j)
+	args := commandtest.Args{"Key": []byte("lock"), "Token": "t"}
+	_, err := local.Do(t.Context(), commandtest.New(command.OpLockAcquire, args))
+	check.Must(t, err)
+	disk.SetHook(func(faultfs.Op) error { return syscall.ENOSPC })
+	for attempt := range 2 {
+		if _, err := local.Do(t.Context(), commandtest.New(command.OpLockRelease, args)); !errors.Is(err, command.ErrNotDurable) {
+			t.Errorf("attempt %d: %v, want ErrNotDurable", attempt, err)
+		}
+	}
+}

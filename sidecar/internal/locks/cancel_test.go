@@ -59,3 +59,17 @@ func TestWait_CanceledDuringGrant(t *testing.T) {
 		}
 	}
 }
+
+func TestCancel_SparesLockAcquiredOverAnotherConnection(t *testing.T) {
+	runWithFixture(t, nil, func(f *fixture, c *Client) {
+		f.mustAcquire(f.newClient(), lock("a", true))
+		r, err := c.Do(WithRequest(f.ctx, &Request{ID: 1}), lock("a", true))
+		if err != nil || !r.Applied {
+			t.Fatalf("reacquire: %+v, %v", r, err)
+		}
+		c.Cancel(RequestRange{First: 1, Count: 1})
+		if f.isFree(lock("", true)) {
+			t.Error("Cancel released a lock that the token held before the request")
+		}
+	})
+}

@@ -831,3 +831,38 @@ func TestBoundLocks_MemoryAccounting(t *testing.T) {
 		}
 	}
 }
+
+// Unlike a session's lease, that of a named lock cannot be renewed once it has expired.
+func TestRenew_ShorterLeaseAdvancesTimer(t *testing.T) {
+	runWithFixture(t, nil, func(f *fixture, c *Client) {
+		f.mustAcquire(c, session("long")) // due in ten seconds
+		short := lock("short", true)
+		short.Lease = time.Second
+		f.mustAcquire(c, short)
+		time.Sleep(5 * time.Second)
+		if f.isFree(short) {
+			t.Error("a live client lost its lock")
+		}
+	})
+}
+
+// The release finds no active lease to revoke, so the store accepts the renewal that follows it.
+func TestRenew_DoesNotReviveExpiredAbandonedLock(t *testing.T) {
+	runWithFixture(t, nil, func(f *fixture, c *Client) {
+		f.mustAcquire(c, session("a"))
+		resume := make(chan struct{})
+		f.intercept(func(_ context.Context, cmd command.Command) (*stubResponse, bool) {
+			if cmd.Op() == command.OpSessionRenew {
+				<-resume
+			}
+			return nil, false
+		})
+		time.Sleep(time.Minute)
+		c.Close()
+		close(resume)
+		synctest.Wait()
+		if !f.isFree(session("")) {
+			t.Error("the late renewal revived the lock")
+		}
+	})
+}

@@ -550,7 +550,7 @@ func TestEviction_SparesLockedSessions(t *testing.T) {
 	})
 	fx.flood("bot", "token")
 	fx.store.Evict(Excess{Bytes: floodLimit}, command.Shards, fx.now, nil)
-	for i := 0; fx.open(fmt.Sprint("held", i), "t", 7_200_000).Status == command.OK; i++ {
+	for i := 0; fx.hasSession("slow") && fx.open(fmt.Sprint("held", i), "t", 7_200_000).Status == command.OK; i++ {
 	}
 	if !fx.hasSession("slow") {
 		t.Error("a locked session was evicted")
@@ -732,5 +732,52 @@ func TestEviction_SessionLocksStayWithinTheQuota(t *testing.T) {
 	}
 	if used := fx.store.tenant("default").usage.bytes.Load(); used > floodLimit+maxLockBytes {
 		t.Errorf("%d bytes are in use", used)
+	}
+}
+
+// Locking stored sessions takes the store beyond its capacity, and leaves nothing to evict.
+func TestEviction_LockedSessionsDoNotBlockNamedLocks(t *testing.T) {
+	const sessions = 200
+	fx := newFloodFixture(t, Limits{Total: floodLimit})
+	for i := range sessions {
+		fx.mustVisit(fmt.Sprint(i), strings.Repeat("x", floodLimit/sessions))
+	}
+	for i := range sessions {
+		if id := fmt.Sprint(i); fx.hasSession(id) {
+			fx.open(id, "slow", 60_000)
+		}
+	}
+	assertRejected(t, "new session", fx.visit("new", "x"), command.Full)
+	if r := fx.acquire("lock", "token", 1000, false); !r.Applied {
+		t.Errorf("acquire = %+v, want a grant from the reserve", r)
+	}
+}
+
+// No lock protects the session here, and it is the least recently used.
+func TestEviction_SparesSessionBeingWritten(t *testing.T) {
+	fx := newFloodFixture(t, Limits{Total: floodLimit})
+	revision := fx.commit("oldest", &command.SessionCommit{Value: []byte("x")}).Response.Revision
+	for i := range 9 {
+		fx.mustVisit(fmt.Sprint("bot", i), strings.Repeat("x", floodLimit/10))
+	}
+	write := &command.SessionCommit{Guard: command.Guard{Revision: revision}, Value: make([]byte, floodLimit/10)}
+	if r := fx.commit("oldest", write); !r.Applied {
+		t.Errorf("write = %+v, want it applied", r)
+	}
+}
+
+// A write that states no label keeps the session's, so it must not take from another class's share.
+func TestEviction_ChargesGrowthToRetainedLabel(t *testing.T) {
+	fx := newFloodFixture(t, Limits{Total: floodLimit})
+	data := make([]byte, floodLimit/10)
+	fx.commit("guest", &command.SessionCommit{Value: data, Protect: true})
+	for i := range 8 {
+		fx.visitAs("alice", fmt.Sprint("login", i), string(data))
+	}
+	if r := fx.commit("login7", &command.SessionCommit{Value: make([]byte, 2*len(data)), Protect: true}); !r.Applied {
+		t.Fatalf("write = %+v, want it applied", r)
+	}
+	if !fx.hasSession("guest") {
+		t.Error("a protected session was evicted within its share")
 	}
 }

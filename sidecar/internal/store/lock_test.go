@@ -204,3 +204,30 @@ func TestLock_ScalesSublinearlyWithHolders(t *testing.T) {
 		t.Errorf("50 cycles took %v with 20 holders and %v with 20,000", few, many)
 	}
 }
+
+// A repair may have lost the records of other shared holders.
+func TestLock_SuspendedGrantsIncludeUpgrades(t *testing.T) {
+	fx := newFixture(t)
+	fx.acquire("l", "a", 60_000, true)
+	fx.store.suspendGrants(fx.now + 1000)
+	if r := fx.acquire("l", "a", 60_000, false); r.Status != command.Busy {
+		t.Errorf("upgrade during the suspension = %+v, want Busy", r)
+	}
+	fx.now += 1000
+	if r := fx.acquire("l", "a", 60_000, false); !r.Applied {
+		t.Errorf("upgrade after the suspension = %+v, want it applied", r)
+	}
+}
+
+// A restarted daemon renews with its default lease, which may be shorter than the holder's.
+func TestLock_RenewalByFencingTokenNeverShortensLease(t *testing.T) {
+	fx := newFixture(t)
+	grant := fx.acquire("l", "a", 60_000, false).Response
+	if r := fx.apply(&command.LockRenew{Header: forKey("l"), FencingToken: grant.FencingToken, Lease: millis(1000)}); !r.Applied {
+		t.Fatalf("renewal = %+v, want it applied", r)
+	}
+	fx.now += 59_999
+	if r := fx.acquire("l", "b", 1000, false); r.Status != command.Busy {
+		t.Errorf("acquisition within the first lease = %+v, want Busy", r)
+	}
+}

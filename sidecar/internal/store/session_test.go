@@ -187,3 +187,33 @@ func TestExpiry_LargeDurationsDoNotOverflow(t *testing.T) {
 	}
 	fx.assertInvariants()
 }
+
+func TestSession_IsLockedOnlyDuringLease(t *testing.T) {
+	fx := newFixture(t)
+	isLocked := func() bool {
+		return commandtest.Run(fx.apply, &command.SessionExists{Header: forKey("id"), Token: []byte("a")}).Response.Locked
+	}
+	fx.open("id", "a", 1000)
+	fx.now += 999
+	if !isLocked() {
+		t.Error("an active lease was not reported")
+	}
+	fx.now++
+	if isLocked() {
+		t.Error("an expired lease was reported as held")
+	}
+}
+
+// A touch draws no revision of its own, so it must account for a token whose grant was lost.
+func TestSession_NeverReissuesAcceptedFencingToken(t *testing.T) {
+	fx := newFixture(t)
+	fx.commit("id", &command.SessionCommit{Value: []byte("data")})
+	fx.now++
+	lost := command.Guard{Token: []byte("a"), FencingToken: uint64(fx.now) << logicalBits}
+	if r := fx.commit("id", &command.SessionCommit{Guard: lost, Touch: true}); !r.Applied {
+		t.Fatalf("touch = %+v, want it applied", r)
+	}
+	if next := fx.open("id", "b", 1000).Response.FencingToken; next <= lost.FencingToken {
+		t.Errorf("the next fencing token is %d, want more than %d", next, lost.FencingToken)
+	}
+}

@@ -148,3 +148,16 @@ func TestThrottleRewrite_LimitsEachTenantSeparately(t *testing.T) {
 		}
 	})
 }
+
+func TestMemoryQuota_LargeMessagesLeaveRoomForSmallOnes(t *testing.T) {
+	quota := &New("a", Limits{OutputBuffer: 100}).OutputBuffer
+	if !quota.Acquire(50, 0) {
+		t.Fatal("half of an unused quota was refused")
+	}
+	if quota.Acquire(26, 0) {
+		t.Error("more than half of the remainder was granted")
+	}
+	if !quota.Acquire(25, 0) {
+		t.Error("half of the remainder was refused")
+	}
+}

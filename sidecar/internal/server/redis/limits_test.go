@@ -104,3 +104,13 @@ func TestClose_AbortsSlowCommand(t *testing.T) {
 		t.Errorf("replies = %q, want a shutdown error", got)
 	}
 }
+
+func TestRateLimit_AppliesToBatchedCommands(t *testing.T) {
+	c := newTestConn(t)
+	c.s.cfg.Batching = true
+	c.JoinTenant(tenant.New("slow", tenant.Limits{Rate: 1}))
+	got := c.feed(strings.Repeat(encode("SET", "k", "v"), 10))
+	if !strings.HasPrefix(got, "+OK\r\n") || !strings.Contains(got, "-THROTTLED ") {
+		t.Errorf("replies = %q, want OK and then THROTTLED", got)
+	}
+}

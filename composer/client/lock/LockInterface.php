@@ -10,7 +10,7 @@ namespace Coatcheck;
 interface LockInterface
 {
     /**
-     * Acquires the lock. Waiters are served in FIFO order.
+     * Acquires the lock. Waiters are served in FIFO order on each host.
      *
      * @return int the fencing token
      *

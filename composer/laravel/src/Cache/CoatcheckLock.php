@@ -16,7 +16,7 @@ use Illuminate\Contracts\Cache\LockTimeoutException;
  * A Laravel cache lock. It is detached: it survives the process until it expires, and any process
  * that knows the owner token can release it.
  *
- * - block() waits in the daemon's FIFO queue instead of polling.
+ * - block() waits in the local daemon's FIFO queue, where a release wakes it.
  * - Like Laravel's other locks, it is not reentrant: get() fails even for the current owner.
  * - If an acquisition throws an exception with isOutcomeUnknown(), it is safe to retry or release.
  */

@@ -9,8 +9,8 @@ use Coatcheck\Client\Token;
 use Illuminate\Redis\Limiters\ConcurrencyLimiterBuilder;
 
 /**
- * Limits a callback to limit() concurrent executions. Waiters are served in FIFO order, and a slot
- * expires after releaseAfter() seconds.
+ * Limits a callback to limit() concurrent executions. Waiters are served in FIFO order on each
+ * host, and a slot expires after releaseAfter() seconds.
  *
  * @property CoatcheckStore $connection
  */

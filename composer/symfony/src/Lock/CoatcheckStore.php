@@ -13,7 +13,7 @@ use Symfony\Component\Lock\Store\ExpiringStoreTrait;
  * Stores expiring locks that are owned by their Key. They survive the process, and a serialized key
  * can be used in another one.
  *
- * Blocking acquisitions wait in the daemon's FIFO queue. Promotion and demotion are atomic; a
+ * Blocking acquisitions wait in the local daemon's FIFO queue. Promotion and demotion are atomic; a
  * reader can be promoted only if it is the sole holder. TTLs have millisecond precision.
  *
  * A forked child does not inherit its parent's locks and cannot release them.

@@ -26,7 +26,7 @@ use Symfony\Component\HttpFoundation\Session\Storage\Handler\AbstractSessionHand
 
 /**
  * A locking session handler. The read acquires the lock and the write releases it, so a request
- * takes two round trips. Concurrent requests to the same session wait in FIFO order.
+ * takes two round trips. Concurrent requests to the same session wait in FIFO order on each host.
  *
  * - A write is rejected and logged if the session was destroyed or acquired by another request
  *   since it was read.

@@ -1,8 +1,10 @@
 """Adapts the pages in docs/, which are written for GitHub, to the documentation site."""
 
+import json
 import logging
 import posixpath
 import re
+from pathlib import Path
 
 from markdown_it import MarkdownIt
 
@@ -21,9 +23,39 @@ def on_nav(nav, files, **_):
 
 
 def on_page_markdown(markdown, page, config, **_):
+    if page.is_homepage:
+        introduction, sections = markdown.split("\n## ", 1)
+        markdown = f"{introduction}\n{read_guarantees(config)}\n## {sections}"
+    markdown = markdown.replace("../README.md#guarantees)", "README.md#guarantees)")
     directory = posixpath.join("docs", posixpath.dirname(page.file.src_uri))
     markdown = rewrite_repository_links(markdown, directory, config.repo_url)
     return convert_from_commonmark(markdown)
+
+
+def on_post_build(config, **_):
+    """Lets a search for save_handler find session.save_handler.
+
+    With a dot in the search plugin's separator, Material 8 would no longer find the full name,
+    because it does not apply that setting to queries.
+    """
+    path = Path(config.site_dir, "search/search_index.json")
+    index = json.loads(path.read_bytes())
+    for section in index["docs"]:
+        names = re.findall(r"(?<=\w\.)\w+_\w+", f"{section['title']} {section['text']}")
+        section["text"] = " ".join([section["text"], *sorted(set(names))])
+    if not any("save_handler" in section["text"].split() for section in index["docs"]):
+        log.warning("the search index has no entry for save_handler")
+    path.write_text(json.dumps(index), encoding="utf-8")
+
+
+def read_guarantees(config):
+    """Returns that section of the repository's README, with links relative to docs/."""
+    readme = Path(config.docs_dir, "../README.md").read_text(encoding="utf-8")
+    section = re.search(r"^## Guarantees\n.*?(?=^## )", readme, re.MULTILINE | re.DOTALL)
+    if not section:
+        log.warning('README.md has no section "Guarantees" for the home page')
+        return ""
+    return section[0].replace("](docs/", "](")
 
 
 def rewrite_repository_links(markdown, directory, repo_url):

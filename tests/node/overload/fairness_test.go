@@ -98,6 +98,27 @@ func startFlood(t *testing.T, d *harness.Daemon, socket string, connections int,
 	return stop
 }
 
+// requireAccepted sends RESP commands, or copies of a native request, and fails if they are rejected.
+// A flood discards its responses, so it would not notice that it causes only cheap errors.
+func requireAccepted(t *testing.T, d *harness.Daemon, payload []byte) {
+	t.Helper()
+	if payload[0] != '*' {
+		nc := connect(t, d, "s", 1, handshake)[0]
+		defer nc.Close()
+		if err := sendPipeline(nc, 0, 1, func(int) []byte { return payload }); err != nil {
+			t.Fatalf("%.60q: %v", payload, err)
+		}
+		return
+	}
+	c := d.Redis()
+	c.Send(string(payload) + harness.Command("PING"))
+	for reply := c.Reply(); reply.Text != "PONG"; reply = c.Reply() {
+		if reply.Kind == '-' {
+			t.Fatalf("%.60q: %v", payload, reply)
+		}
+	}
+}
+
 func randomBytes(n int) []byte {
 	b := make([]byte, n)
 	rand.NewChaCha8([32]byte{}).Read(b)
@@ -276,6 +297,7 @@ func TestFairness_ExpensiveRequestsDoNotStallOtherClients(t *testing.T) {
 			limit = maxWallTime
 		}
 		t.Run(name, func(t *testing.T) {
+			requireAccepted(t, d, payload)
 			defer startFlood(t, d, socket, 1, preamble, payload)()
 			latency := measureMedianCycle(t, d, visitor)
 			t.Logf("median latency %v, %.1f times the baseline", latency.Round(time.Microsecond), float64(latency)/float64(baseline))

@@ -7,31 +7,35 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"reflect"
 	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/coatcheck/coatcheck/sidecar/client"
+	"github.com/coatcheck/coatcheck/sidecar/client/protocoltest"
 	"github.com/coatcheck/coatcheck/tests/internal/harness"
 )
 
 // fuzzEnv makes the test binary fuzz the daemon in the named directory.
 const fuzzEnv = "COATCHECK_TEST_ANYTHING"
 
-// methods lists the native protocol methods available to a tenant, with their parameters.
-var methods = []string{
-	"server.ping", "server.status", "server.locks limit", "server.sessions id limit", "server.end_request",
-	"session.open id prefix token lease_ms wait_ms policy script", "session.open id token", "session.open id",
-	"session.commit id prefix token fencing_token data ttl_ms release", "session.commit id fencing_token data ttl_ms",
-	"session.release id token", "session.destroy id token", "session.exists id", "session.force_release id",
-	"lock.acquire name bucket token lease_ms wait_ms bound shared script", "lock.renew name token lease_ms",
-	"lock.release name token", "lock.info name token", "lock.list starts_with bucket limit", "lock.force_release name",
-	"kv.get key", "kv.get key bucket", "kv.mget keys", "kv.set key value", "kv.set key bucket value ttl_ms nx get",
-	"kv.set key value ifeq keepttl get", "kv.setnx key value ttl_ms", "kv.del key keys", "kv.del_if_eq key value",
-	"kv.expire key ttl_ms", "kv.expire_if_eq key value ttl_ms", "kv.persist key", "kv.ttl key", "kv.incr_by key delta floor",
-	"kv.append key value", "kv.getdel key", "kv.exists keys", "kv.strlen key", "kv.scan starts_with cursor count",
-	"kv.flush bucket", "kv.wait key version timeout_ms",
+// methods lists the native protocol's methods, except those that are reserved for operators.
+var methods = slices.DeleteFunc(protocoltest.Methods(), func(m protocoltest.Method) bool {
+	return m.Name == "server.dump" || strings.HasPrefix(m.Name, "cluster.")
+})
+
+// scopeParams names the parameter without which a method would delete or block all the seeded data,
+// and so make the expensive requests cheap.
+var scopeParams = map[string]string{"kv.flush": "bucket", "session.end": "prefix", "session.hold": "prefix"}
+
+// keywords lists the valid values of the parameters that do not accept arbitrary strings.
+var keywords = map[string][]string{
+	"policy":      {"fail", "unlocked", "readonly"},
+	"on_conflict": {"overwrite", "reject", "merge"},
+	"format":      {"php", "php_serialize", "json"},
+	"missing":     {"create", "fail"},
 }
 
 // commands lists RESP command templates: K is a key, K+ many keys, V a value, N a number and P a
@@ -44,16 +48,40 @@ var commands = []string{
 	"SCAN 0 TYPE hash", "HSET K K V K V", "HMSET K K V", "HGET K K", "HMGET K K+", "HEXISTS K K", "HDEL K K", "HGETALL K", "HKEYS K",
 	"HVALS K", "HLEN K", "HINCRBY K K N", "PING V", "ECHO V", "SELECT N", "HELLO 3", "RESET", "CLIENT SETNAME K", "CLIENT INFO",
 	"INFO", "COMMAND", "CONFIG GET P", "MULTI", "MULTI", "EXEC", "EXEC", "DISCARD", "WATCH K", "SCRIPT EXISTS K+", "EVAL V 1 K V", "NONSENSE V",
+	"PSETEX K N V", "SETNX K V", "DECR K", "DECRBY K N", "EXPIREAT K N", "PEXPIREAT K N", "PTTL K", "HSCAN K 0 MATCH P COUNT N",
+	"AUTH V", "QUIT", "EVALSHA K 1 K V", "UNWATCH",
+}
+
+func TestFuzzer_CoversEveryRedisCommand(t *testing.T) {
+	covered := []string{"FLUSHDB", "FLUSHALL"} // omitted, because they would delete the seeded data
+	for _, template := range commands {
+		covered = append(covered, strings.Fields(template)[0])
+	}
+	reply := harness.StartDaemon(t, "resp = 'unix:DIR/resp'\n").Redis().Do("COMMAND", "LIST")
+	if len(reply.Elements) == 0 {
+		t.Fatalf("COMMAND LIST = %v", reply)
+	}
+	for _, name := range reply.Elements {
+		if !slices.Contains(covered, strings.ToUpper(name.Text)) {
+			t.Errorf("the fuzzer has no template for %s", name.Text)
+		}
+	}
 }
 
 // fuzzer generates valid and malformed requests.
 type fuzzer struct {
 	*rand.Rand
 	noise []byte
+	// small restricts requests to short values and a few keys, so that they meet each other's data.
+	// Such a client also waits for its responses.
+	small bool
 }
 
 // size returns a random length up to limit, biased toward small values.
 func (f fuzzer) size(limit int) int {
+	if f.small {
+		return f.IntN(3)
+	}
 	for limit > 64 && f.IntN(10) > 0 {
 		limit /= 16
 	}
@@ -71,6 +99,8 @@ func (f fuzzer) value() []byte {
 
 func (f fuzzer) key() string {
 	switch n := f.IntN(50); {
+	case f.small:
+		return fmt.Sprint("k", n%2)
 	case n == 0:
 		return strings.Repeat("k", f.size(70_000))
 	case n < 15:
@@ -109,37 +139,48 @@ func (f fuzzer) keys() []string {
 func (f fuzzer) number() int { return f.size(1 << 40) }
 
 // parameter returns a random value for a parameter, occasionally of the wrong type.
-func (f fuzzer) parameter(name string) any {
+func (f fuzzer) parameter(p protocoltest.Param) any {
 	if f.IntN(100) == 0 {
-		name = []string{"value", "limit", "nx", "keys"}[f.IntN(4)]
+		p.Kind = []reflect.Kind{reflect.String, reflect.Int64, reflect.Bool, reflect.Slice}[f.IntN(4)]
 	}
-	switch name {
-	case "keys":
+	switch {
+	case p.Kind == reflect.Slice:
 		return f.keys()
-	case "data", "value", "ifeq":
-		return f.value()
-	case "wait_ms", "timeout_ms":
-		return f.IntN(2000)
-	case "bound", "shared", "release", "nx", "get", "keepttl":
+	case p.Kind == reflect.Bool:
 		return f.IntN(2) == 0
-	case "policy":
-		return []string{"fail", "unlocked", "readonly", "other"}[f.IntN(4)]
-	case "limit", "count", "cursor", "delta", "floor", "version", "fencing_token", "lease_ms", "ttl_ms":
+	case p.Kind == reflect.Int64 && (f.small || f.IntN(4) > 0):
 		return f.number()
+	case p.Kind == reflect.Int64:
+		return f.IntN(2000) // a wait or lease that is long, but ends during the test
+	case keywords[p.Name] != nil && f.IntN(4) > 0:
+		return keywords[p.Name][f.IntN(len(keywords[p.Name]))]
+	case slices.Contains([]string{"data", "base", "value", "ifeq"}, p.Name):
+		return f.value()
 	}
 	return f.key()
 }
 
-// request returns a random native protocol request.
-func (f fuzzer) request() []byte {
-	name, list, _ := strings.Cut(methods[f.IntN(len(methods))], " ")
+// params returns random parameters for a method. Many options exclude each other, so the share of
+// those that are present varies between requests.
+func (f fuzzer) params(m protocoltest.Method) client.Params {
 	var params client.Params
-	for _, p := range strings.Fields(list) {
-		if f.IntN(20) > 0 {
-			params = append(params, client.Param{Key: p, Value: f.parameter(p)})
+	optionalShare := f.Float64()
+	for _, p := range m.Params {
+		share := optionalShare
+		if p.Required || p.Name == "id" {
+			share = 0.95
+		}
+		if f.Float64() < share || p.Name == scopeParams[m.Name] {
+			params = append(params, client.Param{Key: p.Name, Value: f.parameter(p)})
 		}
 	}
-	return f.maybeCorrupt(client.AppendRequest(nil, f.Uint32(), name, params))
+	return params
+}
+
+// request returns a random native protocol request.
+func (f fuzzer) request() []byte {
+	m := methods[f.IntN(len(methods))]
+	return f.maybeCorrupt(client.AppendRequest(nil, f.Uint32(), m.Name, f.params(m)))
 }
 
 // command returns a random RESP command.
@@ -198,12 +239,27 @@ func expensiveRequests() (messages, commands [][]byte) {
 // runFuzzClients fuzzes one tenant over both protocols until stdin is closed. Some clients never
 // read. Most send identical requests in synchronized waves, which alternate between expensive and
 // random ones.
+//
+// Until a byte arrives on stdin, only the clients with small requests run. Once they compete with
+// the waves, they could take minutes to reach every method.
 func runFuzzClients(dir string) int {
-	const clients, waveInterval = 200, 400 * time.Millisecond
+	const clients, smallClients, waveInterval = 200, 4, 400 * time.Millisecond
 	noise := randomBytes(16 << 20)
-	start := time.Now()
-	newFuzzer := func(seed int) fuzzer { return fuzzer{rand.New(rand.NewPCG(uint64(seed), 8)), noise} }
+	newFuzzer := func(seed int) fuzzer { return fuzzer{Rand: rand.New(rand.NewPCG(uint64(seed), 8)), noise: noise} }
 	messages, commands := expensiveRequests()
+	for i := range smallClients {
+		f := newFuzzer(clients + i)
+		f.small = true
+		go func() {
+			for {
+				f.runConnection(filepath.Join(dir, "s"), hello(), f.request)
+			}
+		}()
+	}
+	if _, err := os.Stdin.Read(make([]byte, 1)); err != nil {
+		return 1
+	}
+	start := time.Now()
 	for i := range clients {
 		f := newFuzzer(i)
 		socket, next, expensive, preamble := "s", fuzzer.request, messages, hello()
@@ -252,7 +308,7 @@ func (f fuzzer) runConnection(path string, preamble []byte, next func() []byte) 
 	defer nc.Close()
 	nc.SetDeadline(time.Now().Add(5 * time.Second))
 	read := make(chan struct{})
-	if f.IntN(4) > 0 {
+	if f.small || f.IntN(4) > 0 {
 		go func() {
 			defer close(read)
 			io.Copy(io.Discard, nc)
@@ -261,12 +317,16 @@ func (f fuzzer) runConnection(path string, preamble []byte, next func() []byte) 
 		close(read)
 	}
 	nc.Write(preamble)
-	for range 1 + f.size(500) {
+	requests := 100
+	if !f.small {
+		requests = 1 + f.size(500)
+	}
+	for range requests {
 		if _, err := nc.Write(next()); err != nil {
 			break
 		}
 	}
-	if f.IntN(2) == 0 {
+	if f.small || f.IntN(2) == 0 {
 		nc.(*net.UnixConn).CloseWrite()
 		<-read
 	}
@@ -275,7 +335,7 @@ func (f fuzzer) runConnection(path string, preamble []byte, next func() []byte) 
 // durationEnv overrides the duration of each subtest of TestGuarantee8_Isolation, such as "1m".
 const durationEnv = "COATCHECK_TEST_OVERLOAD"
 
-// 200 clients of one tenant send valid and malformed requests over both protocols. Memory must stay
+// About 200 clients of one tenant send valid and malformed requests over both protocols. Memory must stay
 // within the bound in docs/guides/capacity.md, with or without a second tenant, and that tenant's
 // sessions must be served without errors or stalls.
 func TestGuarantee8_Isolation(t *testing.T) {
@@ -311,17 +371,50 @@ func TestGuarantee8_Isolation(t *testing.T) {
 func runUnderAttack(t *testing.T, d *harness.Daemon, measure func()) {
 	t.Helper()
 	seedDefaultTenant(t, d)
-	_, _, stop := startHelperProcess(t, fuzzEnv+"="+d.Dir, "nice") // the fuzzer must not starve the daemon of CPU
-	defer stop()
-	measure()
-	requests := d.Metric(`coatcheck_tenant_requests_total{tenant="default"}`)
-	t.Logf("%.0f requests", requests)
-	if requests < 200 {
-		t.Errorf("the fuzzer sent only %v requests", requests)
+	messages, _ := expensiveRequests()
+	for _, message := range messages {
+		requireAccepted(t, d, message)
 	}
+	before := d.TryMetrics()
+	if before == nil {
+		t.Fatal("failed to scrape metrics")
+	}
+	in, _, stop := startHelperProcess(t, fuzzEnv+"="+d.Dir, "nice") // the fuzzer must not starve the daemon of CPU
+	defer stop()
+	awaitEveryMethod(t, d, before)
+	_, err := in.Write([]byte{0})
+	harness.Must(t, err)
+	measure()
+	stop() // a scrape visits every shard, and can time out behind the waves
+	harness.Eventually(t, harness.Timeout, "the waves have reached the daemon", func() (bool, string) {
+		// The seeding and the neighbor send no Redis commands, and restoreLargeValue only SETNX.
+		var executed float64
+		for series, count := range d.TryMetrics() {
+			if strings.HasPrefix(series, "coatcheck_resp_commands_total{") && !strings.Contains(series, `"setnx"`) {
+				executed += count
+			}
+		}
+		return executed > 0, fmt.Sprint(executed, " Redis commands")
+	})
 	if strings.Contains(d.Log(), "panic") {
 		t.Error("the daemon logged a panic")
 	}
+}
+
+// awaitEveryMethod waits until each method has succeeded since the metrics in before were read.
+func awaitEveryMethod(t *testing.T, d *harness.Daemon, before map[string]float64) {
+	t.Helper()
+	harness.Eventually(t, harness.Timeout, "the daemon has accepted every method", func() (bool, string) {
+		now := d.TryMetrics()
+		var missing []string
+		for _, m := range methods {
+			series := fmt.Sprintf(`coatcheck_requests_total{method=%q,outcome="ok"}`, m.Name)
+			if now[series] <= before[series] {
+				missing = append(missing, m.Name)
+			}
+		}
+		return len(missing) == 0, fmt.Sprint("missing ", missing)
+	})
 }
 
 // measureCycles opens and commits sessions for d and returns the sorted latencies.

@@ -28,7 +28,7 @@ cluster        test             real clusters under faults
 compat         test             comparisons with files, Redis and the frameworks'"'"' own drivers
 dist           -                the documentation and the installation script
 full           test,alerts,databases  all of the above with their long scenarios; full/SUITE selects one (needs root; 30 minutes)
-race           test             the Go packages, with the race detector
+race           test             the Go packages and a real cluster, with the race detector
 memory         test,valgrind    the extension'"'"'s memory ownership tests under Valgrind
 all-memory     test,valgrind    every test of the extension under Valgrind
 browser        test,browser     the status page and the demo in Chromium
@@ -110,7 +110,6 @@ go_test() { go test -vet=off -timeout 30m "$@" ${TEST:+-v -run "^$TEST\$"}; }
 short=true
 go_test_regular() { COATCHECK_TEST_DAEMON=$PWD/bin/coatcheck go_test -short="$short" "$@"; }
 
-# These two packages are single-threaded, so the race detector has nothing to find in them.
 run_simulation() { GOGC=400 go_test_regular ./sidecar/internal/store ./sidecar/internal/cluster/replica; }
 
 run_units() {
@@ -119,7 +118,37 @@ run_units() {
         ./sidecar/... ./tools/... ./tests/{bench,internal}/... | grep -Ev '/(store|replica)$')
     go_test_regular -p 4 "$@" "${packages[@]}"
 }
-run_race() { short=false CGO_ENABLED=1 run_units -race; }
+
+# run_named_tests DIRECTORY NAMES FLAG... fails if a test does not exist, which go test would ignore.
+run_named_tests() {
+    local name
+    local -a names
+    mapfile -t names <<<"$2"
+    for name in "${names[@]}"; do
+        grep -q "^func $name(" "$1"/*_test.go && continue
+        printf '%s has no test named "%s"\n' "$1" "$name"
+        return 1
+    done
+    go_test -count=1 -run "^(${2//$'\n'/|})\$" "${@:3}" "$1"
+}
+
+# list_concurrent_tests DIRECTORY prints the tests of every file that starts a goroutine.
+list_concurrent_tests() {
+    grep -lE '^\s*go |\.(Go|AfterFunc)\(' "$1"/*_test.go | xargs sed -nE 's/^func (Test[^(]+)\(.*/\1/p'
+}
+
+readonly RACE_CLUSTER_TESTS='TestGuarantee1_MutualExclusion
+TestGuarantee6_Durability'
+
+# The simulated cluster and most tests of the store are single-threaded, and would take many minutes.
+run_race() {
+    local store=./sidecar/internal/store
+    short=false CGO_ENABLED=1 run_units -race
+    CGO_ENABLED=1 run_named_tests "$store" "$(list_concurrent_tests "$store")" -race
+    # An agent and three servers. The tests in tests/cluster wait for balanced leadership, which servers
+    # this slow may never reach, because they put each other on probation.
+    COATCHECK_TEST_RACE=1 COATCHECK_TEST_AGENT=1 run_named_tests ./tests/node/php "$RACE_CLUSTER_TESTS" -parallel 1
+}
 
 # run_phpt ARGUMENT... records the tests that lack a prerequisite, but not those that Valgrind or
 # the version of PHP rules out. The suite `matrix` covers the other versions.

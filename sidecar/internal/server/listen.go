@@ -118,12 +118,12 @@ func createSocket(path, tempPath string, perms SocketPermissions) (net.Listener,
 		return nil, err
 	}
 	oldUmask := syscall.Umask(0o177)
-	l, err := net.Listen("unix", tempPath)
+	l, err := net.ListenUnix("unix", &net.UnixAddr{Net: "unix", Name: tempPath})
 	syscall.Umask(oldUmask)
 	if err != nil {
 		return nil, err
 	}
-	l.(*net.UnixListener).SetUnlinkOnClose(false) // tempPath may belong to another daemon by then
+	l.SetUnlinkOnClose(false) // tempPath may belong to another daemon by then
 	err = applyPermissions(tempPath, perms)
 	if err == nil {
 		err = os.Rename(tempPath, path)
@@ -133,7 +133,7 @@ func createSocket(path, tempPath string, perms SocketPermissions) (net.Listener,
 		os.Remove(tempPath)
 		return nil, err
 	}
-	return l, nil
+	return &drainingListener{UnixListener: l}, nil
 }
 
 var errChown = errors.New("cannot change ownership")

@@ -43,6 +43,7 @@ type Server struct {
 	largeInputs largeInputPool
 	lingering   atomic.Int32 // connections in lingerAndClose
 	unread      unreadFiles
+	accepting   sync.Mutex // held by Serve
 
 	mu     sync.Mutex
 	conns  map[*Conn]struct{} // guarded by mu
@@ -69,6 +70,8 @@ func New(l net.Listener, log *slog.Logger, memoryTimeout time.Duration) *Server 
 
 // Serve calls accept for each new connection. It returns nil after Close.
 func (s *Server) Serve(accept func(net.Conn)) error {
+	s.accepting.Lock()
+	defer s.accepting.Unlock()
 	for {
 		nc, err := s.Listener.Accept()
 		switch {
@@ -114,6 +117,8 @@ func (s *Server) Connections() int {
 // received are served, and partial requests may complete within the drain timeout.
 func (s *Server) Close() {
 	s.Listener.Close()
+	s.accepting.Lock() // the last connections may already have sent their requests
+	defer s.accepting.Unlock()
 	s.mu.Lock()
 	s.closed = true
 	s.mu.Unlock()

@@ -45,7 +45,7 @@ declare -rA PACKAGES=(
     [bookworm]="$COMMON_PACKAGES $(echo php-symfony-polyfill-{intl-grapheme,intl-normalizer,mbstring})"
     [trixie]="$COMMON_PACKAGES $PHP_PACKAGES $ZTS_BUILD_PACKAGES"
     [sid]="$COMMON_PACKAGES $PHP_PACKAGES"
-    [experimental]="$SYMFONY_PACKAGES $(echo php8.{5,6}-{cgi,cli,dev,mbstring,xml})"
+    [experimental]="$SYMFONY_PACKAGES php-mockery $(echo php8.{5,6}-{cgi,cli,dev,mbstring,xml})"
 )
 
 cache=${COATCHECK_MATRIX:-${XDG_CACHE_HOME:-$HOME/.cache}/coatcheck/matrix}

@@ -19,7 +19,7 @@ var layers = [][]string{
 	{"command", "clock", "session/phpsession", "fsutil"},
 	{"status"},
 	{"wire", "store", "contention", "session", "tenant", "nearcache", "command/commandtest", "cluster/membership", "fsutil/faultfs"},
-	{"client", "locks/liveness", "journal"},
+	{"client", "client/protocoltest", "locks/liveness", "journal"},
 	{"cluster/transport", "cluster/routing", "cluster/readlease"},
 	{"cluster/replica"},
 	{"cluster"},

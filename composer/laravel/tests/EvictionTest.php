@@ -35,6 +35,7 @@ final class EvictionTest extends LaravelTestCase
 
     public function testCacheEntriesAreEvicted(): void
     {
+        self::skipInQuickTier();
         $cache = $this->cache();
         $cache->put('put', 1, 600);
         $cache->forever('forever', 1);

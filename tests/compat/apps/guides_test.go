@@ -39,6 +39,7 @@ func TestLaravelGuide_RemovingRedisLosesNoJob(t *testing.T) {
 }
 
 func TestSymfonyGuide_RemovingRedisLosesNoMessage(t *testing.T) {
+	check.Slow(t)
 	t.Parallel()
 	app, stopRedis := installQueueApp(t, "symfony")
 	commands := harness.ReadCodeBlocks(t, "symfony.md", removalHeading, "sh", 2)

@@ -93,8 +93,10 @@ func (w *wordpress) checkSingleSite() {
 	w.checkCounterUnderDatabaseLock()
 	w.checkAddHasOneWinner()
 	w.checkSettingsPage(admin)
-	w.checkRestartsFailNoPage()
-	w.checkUnresponsiveDaemon()
+	if !testing.Short() { // see check.Slow
+		w.checkRestartsFailNoPage()
+		w.checkUnresponsiveDaemon()
+	}
 	w.checkDaemonOutage(admin)
 	w.checkPermissionErrorFails()
 	w.disableCache(admin)

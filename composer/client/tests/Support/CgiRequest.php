@@ -37,6 +37,7 @@ final class CgiRequest
         array $environment = [],
         array $ini = [],
     ): self {
+        $ini += ['opcache.enable' => '0']; // it would optimize every file for a single use
         $process = proc_open(
             ['php-cgi', ...Ini::options($ini)],
             [['file', '/dev/null', 'r'], ['pipe', 'w'], ['file', '/dev/null', 'w']],

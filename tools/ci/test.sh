@@ -27,7 +27,7 @@ node           test             one real daemon with php-fpm and the CLI
 cluster        test             real clusters under faults
 compat         test             comparisons with files, Redis and the frameworks'"'"' own drivers
 dist           -                the documentation and the installation script
-full           test,alerts,databases  all of the above with their long scenarios; full/SUITE selects one (needs root; 30 minutes)
+full           test,alerts,databases  all of the above with their long scenarios; full/SUITE selects one (needs root; 35 minutes)
 race           test             the Go packages and a real cluster, with the race detector
 memory         test,valgrind    the extension'"'"'s memory ownership tests under Valgrind
 all-memory     test,valgrind    every test of the extension under Valgrind

@@ -7,6 +7,7 @@ namespace Coatcheck\Client\Tests;
 use Coatcheck\Client\Client;
 use Coatcheck\Client\SimpleCache;
 use Coatcheck\Client\Tests\Support\Daemon;
+use Coatcheck\Client\Tests\Support\TestEnvironment;
 use PHPUnit\Framework\TestCase;
 
 final class EvictionTest extends TestCase
@@ -44,6 +45,7 @@ final class EvictionTest extends TestCase
 
     public function testSimpleCacheKeepsCountersAndOptedOutValues(): void
     {
+        TestEnvironment::skipInQuickTier();
         $cache = new SimpleCache($this->client);
         $state = new SimpleCache($this->client, evictable: false);
         $cache->set('entry', 1);

@@ -5,6 +5,7 @@ declare(strict_types=1);
 namespace Coatcheck\Laravel\Tests;
 
 use Coatcheck\Client\Tests\Support\Daemon;
+use Coatcheck\Client\Tests\Support\TestEnvironment;
 use Coatcheck\Laravel\Tests\Support\DifferentialTestCase;
 use Coatcheck\Laravel\Tests\Support\Site;
 use Illuminate\Auth\GenericUser;
@@ -35,7 +36,7 @@ final class DefaultModeTest extends DifferentialTestCase
     #[TestWith([true])]
     public function testOverlappingRequestsEndAsOnRedisOrBetter(bool $isEncrypted): void
     {
-        self::skipInQuickTier();
+        TestEnvironment::skipInQuickTier();
         $this->isEncrypted = $isEncrypted;
         $actions = self::listActions();
         $improvements = 0;

@@ -6,6 +6,7 @@ namespace Coatcheck\Laravel\Tests;
 
 use Coatcheck\Client\ClientInterface;
 use Coatcheck\Client\Tests\Support\Daemon;
+use Coatcheck\Client\Tests\Support\TestEnvironment;
 use Coatcheck\Laravel\Tests\Support\LaravelTestCase;
 use Illuminate\Auth\GenericUser;
 use Illuminate\Cache\RateLimiter;
@@ -35,7 +36,7 @@ final class EvictionTest extends LaravelTestCase
 
     public function testCacheEntriesAreEvicted(): void
     {
-        self::skipInQuickTier();
+        TestEnvironment::skipInQuickTier();
         $cache = $this->cache();
         $cache->put('put', 1, 600);
         $cache->forever('forever', 1);
@@ -51,7 +52,7 @@ final class EvictionTest extends LaravelTestCase
     #[DataProvider('provideLockingModes')]
     public function testLoginSurvivesFloodsDuringItsRequest(?bool $locking): void
     {
-        self::skipInQuickTier();
+        TestEnvironment::skipInQuickTier();
         $this->locking = $locking;
         $config = ['coatcheck.dsn' => $this->daemon->socket];
         $logIn = static fn (Store $session, Application $app) => $app->make('auth')->login(new GenericUser(['id' => 7]));
@@ -92,6 +93,7 @@ final class EvictionTest extends LaravelTestCase
 
     public function testTaggedStateSurvivesUntilItsTagIsFlushed(): void
     {
+        TestEnvironment::skipInQuickTier();
         $added = $this->cache()->tags(['a']);
         $counted = $this->cache()->tags(['b', 'c']);
         $added->add('key', 1, 600);

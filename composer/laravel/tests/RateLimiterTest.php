@@ -8,6 +8,7 @@ use Coatcheck\Client\Client;
 use Coatcheck\Client\Tests\Support\ChildProcess;
 use Coatcheck\Client\Tests\Support\Daemon;
 use Coatcheck\Client\Tests\Support\SpyTransport;
+use Coatcheck\Client\Tests\Support\TestEnvironment;
 use Coatcheck\Laravel\Cache\CoatcheckStore;
 use Coatcheck\Laravel\RateLimiting\AtomicRateLimiter;
 use Coatcheck\Laravel\Tests\Support\LaravelTestCase;
@@ -34,7 +35,7 @@ final class RateLimiterTest extends LaravelTestCase
 
     public function testHitsWaitForRestartingDaemon(): void
     {
-        self::skipInQuickTier();
+        TestEnvironment::skipInQuickTier();
         $daemon = Daemon::start(['COATCHECK_DATA' => getenv('COATCHECK_TEST_DIR') . "/$this->prefix"]);
         $this->app = $this->createApplication(['coatcheck.dsn' => $daemon->socket]);
         $client = Client::connect($daemon->socket, ['transport' => 'stream']);

@@ -236,6 +236,7 @@ final class MigrationTest extends SessionTestCase
 
     public function testShadowOutlastsHungAndStoppedDaemon(): void
     {
+        TestEnvironment::skipInQuickTier();
         $this->start('shadow', 'count')->wait();
         $this->ini += ['coatcheck.timeout_ms' => '20000', 'session.use_strict_mode' => '1'];
         $this->options = ['timeout_ms' => 250];

@@ -5,6 +5,7 @@ declare(strict_types=1);
 namespace Coatcheck\WordPress\Tests;
 
 use Coatcheck\Client\Tests\Support\Daemon;
+use Coatcheck\Client\Tests\Support\TestEnvironment;
 use Coatcheck\WordPress\Connection;
 use Coatcheck\WordPress\ObjectCache;
 use Coatcheck\WordPress\Settings;
@@ -42,6 +43,7 @@ final class EvictionTest extends CacheTestCase
 
     public function testSiteCanOptOut(): void
     {
+        TestEnvironment::skipInQuickTier();
         $settings = new Settings($this->socket, $this->prefix, evictable: false);
         (new ObjectCache(new Connection($settings), null))->set('key', 1);
         $this->daemon->overflow();

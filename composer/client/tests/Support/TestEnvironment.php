@@ -64,6 +64,14 @@ final class TestEnvironment
         Assert::markTestSkipped($message);
     }
 
+    /** Leaves a test that takes seconds to `make test SUITE=full`. */
+    public static function skipInQuickTier(): void
+    {
+        if (getenv('COATCHECK_TEST_QUICK')) {
+            Assert::markTestSkipped('a long scenario');
+        }
+    }
+
     /** Skips the current test if PHP hides a fatal error during decoding from userland handlers. */
     public static function requireDetectableDecodingFailures(): void
     {

@@ -99,14 +99,6 @@ abstract class LaravelTestCase extends TestCase
         return $cookies;
     }
 
-    /** Leaves a test that takes seconds to `make test SUITE=full`. */
-    protected static function skipInQuickTier(): void
-    {
-        if (getenv('COATCHECK_TEST_QUICK')) {
-            self::markTestSkipped('a long scenario');
-        }
-    }
-
     protected function cache(): Cache
     {
         return $this->app->make('cache')->store('coatcheck');

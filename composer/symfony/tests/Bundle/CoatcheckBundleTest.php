@@ -6,6 +6,7 @@ namespace Coatcheck\Symfony\Tests\Bundle;
 
 use Coatcheck\Client\Client;
 use Coatcheck\Client\Tests\Support\Daemon;
+use Coatcheck\Client\Tests\Support\TestEnvironment;
 use Coatcheck\Client\Tests\Support\Thrown;
 use Coatcheck\Symfony\Cache\CoatcheckAdapter;
 use Coatcheck\Symfony\Cache\CoatcheckTagAwareAdapter;
@@ -83,6 +84,7 @@ final class CoatcheckBundleTest extends TestCase
 
     public function testOnlyPoolsOfStateSurviveAFullDaemon(): void
     {
+        TestEnvironment::skipInQuickTier();
         $daemon = Daemon::startSmall();
         $kinds = [
             'plain' => ['adapter' => 'cache.adapter.coatcheck'],

@@ -45,6 +45,7 @@ final class IsolationTest extends TestCase
     #[DataProvider('provideNames')]
     public function testNameSeparatesApplicationsLikeARedisDatabase(\Closure $configure): void
     {
+        TestEnvironment::skipInQuickTier();
         TestEnvironment::requirePhpExtensions('redis');
         $socket = getenv('COATCHECK_TEST_DIR') . "/$this->key.sock";
         $server = new ServerProcess(['redis-server', '--port', '0', '--unixsocket', $socket, '--save', '', '--dir', dirname($socket)]);
@@ -90,6 +91,7 @@ final class IsolationTest extends TestCase
     #[DataProvider('provideRequiredOptions')]
     public function testApplicationWithoutNameIsRejected(string $service, string $option): void
     {
+        TestEnvironment::skipInQuickTier();
         $dsn = 'coatcheck://' . Daemon::sharedSocket();
         $configs = [
             'no name' => [],

@@ -79,6 +79,7 @@ final class ApplicationTest extends TestCase
     #[DataProvider('configurations')]
     public function testUserCanEndOtherSessions(array $config): void
     {
+        TestEnvironment::skipInQuickTier();
         if (isset($config['encrypt'])) {
             TestEnvironment::requirePhpExtensions('sodium');
         }
@@ -226,6 +227,7 @@ final class ApplicationTest extends TestCase
     #[DataProvider('encryptionModes')]
     public function testMigrationCopiesUnchangedSessionsBothWays(bool $isEncrypted): void
     {
+        TestEnvironment::skipInQuickTier();
         if ($isEncrypted) {
             TestEnvironment::requirePhpExtensions('sodium');
             $this->config['encrypt'] = true;

@@ -39,7 +39,7 @@ final class RateLimiterTest extends LaravelTestCase
         $daemon = Daemon::start(['COATCHECK_DATA' => getenv('COATCHECK_TEST_DIR') . "/$this->prefix"]);
         $this->app = $this->createApplication(['coatcheck.dsn' => $daemon->socket]);
         $client = Client::connect($daemon->socket, ['transport' => 'stream']);
-        for ($batch = 0; $batch < 200; $batch++) { // so that the replay takes a while
+        for ($batch = 0; $batch < 50; $batch++) { // so that the replay takes a while
             $client->callAll(array_map(static fn (int $n) => ['kv.set', ['key' => "$batch:$n", 'value' => 'v']], range(1, 1000)));
         }
         $stopFile = "$daemon->socket.stop";
@@ -54,7 +54,9 @@ final class RateLimiterTest extends LaravelTestCase
         for ($restarts = 0; $restarts < 5; $restarts++) {
             $daemon->stop();
             $daemon->restart();
-            $this->limiter()->attempts('key'); // waits for the replay
+            // Otherwise the worker could sleep through this uptime, and wait for several replays in a row.
+            $hits = $this->limiter()->attempts('key');
+            Daemon::eventually('the worker has resumed', fn () => $this->limiter()->attempts('key') > $hits);
         }
         touch($stopFile);
         self::assertSame($worker->wait(), $this->limiter()->attempts('key'));

@@ -86,7 +86,9 @@ func (g *group) startRound(token uint64) {
 // tickVerification starts and advances rounds on the leader. It may remove the local replica.
 func (g *group) tickVerification() {
 	e := g.engine
-	if l := g.leadership.Load(); l == nil || l.closed.Load() {
+	// Without the lease, the term may end in this tick. A request that was still buffered then would
+	// count as an unlogged write, and the replica as diverged.
+	if !g.holdsLease() || g.leadership.Load().closed.Load() {
 		return
 	}
 	if period := int(e.cfg.VerifyInterval / Tick); period > 0 && e.ticks%period == g.index*period/Groups {

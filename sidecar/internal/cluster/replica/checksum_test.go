@@ -100,3 +100,26 @@ func TestVerify_RunsPeriodically(t *testing.T) {
 		t.Errorf("the mismatch was logged %d times, want 1", n)
 	}
 }
+
+// The leader has the only complete log, so the group would wait for an operator if it diverged.
+func TestVerify_LeaderSurvivesLossOfQuorum(t *testing.T) {
+	sim := newSimulation(t, 1, 3, func(sim *simulation) { sim.failpoints.compactEagerly = true })
+	sim.awaitConvergence()
+	sim.advance(3000)
+	leader, others := sim.leaderOf(0)
+	lagging, crashed := others[0], others[1]
+	key := keysInGroup(0, 1)[0]
+	sim.isolate(lagging.index)
+	sim.mustExecute(leader, setnx(key, 1))
+	sim.advance(3000)
+
+	sim.setVerifyInterval(Tick)
+	crashed.kill()
+	sim.advance(3000)
+	sim.setVerifyInterval(0)
+	clear(sim.blockedLinks)
+	sim.advance(10_000)
+	if sim.mustExecute(lagging, setnx(key, 1)).Applied {
+		t.Error("the key was lost")
+	}
+}

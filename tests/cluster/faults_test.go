@@ -388,22 +388,15 @@ func TestPartition_Minority(t *testing.T) {
 				maxStall += tc.duration
 			}
 			majoritySessions := withMaxStall(maxStall, "the majority side", cl.newSessions(12, majority...))
-			w := cl.startWorkload(append(cl.newSessions(12, cl.nodes...), majoritySessions...)...)
-			from := w.now()
+			// Every group has a quorum on one of the two sides.
+			sharedSessions := withMaxStall(limit, "both sides", cl.newSessions(12, cl.nodes...))
+			w := cl.startWorkload(append(sharedSessions, majoritySessions...)...)
 			w.runFault("minority partition", func() {
 				partition(minority, majority, dropInbound, dropOutbound)
 				w.runFor(tc.duration)
 				cl.heal()
 				cl.awaitBalanced(recoveryTimeout, cl.nodes...)
 			})
-			var stalls []time.Duration
-			for _, s := range majoritySessions {
-				stalls = append(stalls, s.longestStall(from, w.now()))
-			}
-			slices.Sort(stalls)
-			if median(stalls) >= limit {
-				t.Errorf("median stall of %v exceeds the limit", median(stalls))
-			}
 			w.verify()
 		})
 	}

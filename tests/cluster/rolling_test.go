@@ -9,7 +9,6 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
@@ -82,18 +81,31 @@ func (cl *cluster) startLatencyProbe(nodes ...*node) (stop func() time.Duration)
 	}
 }
 
-// monitorSchedulerDelay returns a function that reports the maximum timer delay so far. A
-// hypervisor can pause the entire machine for 100 ms.
-func monitorSchedulerDelay(t *testing.T) (maxDelay func() time.Duration) {
-	var late atomic.Int64
-	go func() {
-		for t.Context().Err() == nil {
-			due := time.Now().Add(2 * ms)
-			<-time.After(time.Until(due))
-			late.Store(max(late.Load(), int64(time.Since(due))))
+// startHostProbe measures how long the host delays a process that wakes up and syncs one byte. A
+// hypervisor can pause the entire machine, and all nodes share one disk. stop returns the maximum.
+func startHostProbe(t *testing.T) (stop func() time.Duration) {
+	t.Helper()
+	const pause = 20 * time.Millisecond
+	f, err := os.OpenFile(filepath.Join(harness.NewDir(t), "probe"), os.O_CREATE|os.O_WRONLY|syscall.O_DSYNC, 0o600)
+	harness.Must(t, err)
+	ctx, cancel := context.WithCancel(t.Context())
+	var maxDelay time.Duration
+	var probe sync.WaitGroup
+	probe.Go(func() {
+		defer f.Close()
+		for ctx.Err() == nil && err == nil {
+			due := time.Now().Add(pause)
+			<-time.After(pause)
+			_, err = f.WriteAt([]byte{1}, 0)
+			maxDelay = max(maxDelay, time.Since(due))
 		}
-	}()
-	return func() time.Duration { return time.Duration(late.Load()) }
+	})
+	return func() time.Duration {
+		cancel()
+		probe.Wait()
+		harness.Must(t, err)
+		return maxDelay
+	}
 }
 
 // parallelUnlessLong marks the test as parallel, except in long mode, where latency bounds are
@@ -142,7 +154,7 @@ func TestJoin_DoesNotStallClients(t *testing.T) {
 	harness.Must(t, os.RemoveAll(n.dataDir()))
 	syscall.Sync() // flush pending I/O, because the nodes share a disk
 	stopProbe := cl.startLatencyProbe(cl.nodesExcept(n)...)
-	schedulerDelay := monitorSchedulerDelay(t)
+	stopHostProbe := startHostProbe(t)
 	start := time.Now()
 	n.start()
 	n.awaitReady()
@@ -150,8 +162,8 @@ func TestJoin_DoesNotStallClients(t *testing.T) {
 		led := n.Metric("coatcheck_cluster_groups_led")
 		return led >= numGroups/3, fmt.Sprint(led)
 	})
-	maxLatency, pause := stopProbe(), schedulerDelay()
-	t.Logf("join took %v; max write latency %v, max scheduler delay %v",
+	maxLatency, pause := stopProbe(), stopHostProbe()
+	t.Logf("join took %v; max write latency %v, max delay of the host %v",
 		time.Since(start).Round(ms), maxLatency.Round(ms), pause.Round(ms))
 	if limit := shortOrLong(maxUnaffectedStall, 500*ms) + pause; maxLatency > limit {
 		t.Errorf("write latency exceeds %v", limit)

@@ -86,7 +86,11 @@ func TestProbation_SickServerStallsTheSiteOnce(t *testing.T) {
 			if name != "mildly congested" { // each fault takes a minute, and this one is the hardest to detect
 				check.Exhaustive(t)
 			}
-			cl := startCluster(t, config{agents: 2, netns: true, php: true, probation: defaultProbation})
+			cl := startCluster(t, config{
+				agents: 2, netns: true, php: true, probation: defaultProbation,
+				// A stall of the host's disk would put the healthy servers on probation too.
+				beforeStart: func(n *node) { n.mountSmallDisk(256 << 20) },
+			})
 			sick, healthy := cl.servers[0], cl.servers[1:]
 			w := cl.startSite(failoverTimeout)
 			lapse := func() {

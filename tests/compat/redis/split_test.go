@@ -34,6 +34,14 @@ func startAgentEndpoint(t *testing.T, cluster *harness.Cluster, settings string)
 	return e, c
 }
 
+// startBalancedCluster returns a cluster whose leaders have stopped moving. A leader change can make the
+// agent retry a write, whose outcome stays unknown if its response exceeds 16 KiB.
+func startBalancedCluster(t *testing.T) *harness.Cluster {
+	cluster := harness.StartCluster(t, "")
+	cluster.AwaitBalance()
+	return cluster
+}
+
 // transactOnKeys queues commands for each of spreadKeys keys, and executes them as one transaction.
 func transactOnKeys(c *goredis.Client, queue func(p goredis.Pipeliner, key string)) ([]goredis.Cmder, error) {
 	return c.TxPipelined(context.Background(), func(p goredis.Pipeliner) error {
@@ -103,7 +111,7 @@ func TestSplitTransactions_AreRecommendedOnlyWhereTheyHelp(t *testing.T) {
 func TestSplitTransactions_LargePartsAreAtomic(t *testing.T) {
 	check.Slow(t)
 	const size, rounds = 3500, 30
-	_, c := startAgentEndpoint(t, harness.StartCluster(t, ""), splitEnabled)
+	_, c := startAgentEndpoint(t, startBalancedCluster(t), splitEnabled)
 	ctx := t.Context()
 	repeat := func(args ...any) (first, last any) {
 		results, err := c.TxPipelined(ctx, func(p goredis.Pipeliner) error {
@@ -141,7 +149,7 @@ func TestSplitTransactions_LargePartsAreAtomic(t *testing.T) {
 // A response that exceeds the reserved memory makes the daemon repeat a read, but must not repeat a write.
 func TestSplitTransactions_LargeResponseDoesNotRepeatWrites(t *testing.T) {
 	check.Slow(t)
-	_, c := startAgentEndpoint(t, harness.StartCluster(t, ""), splitEnabled)
+	_, c := startAgentEndpoint(t, startBalancedCluster(t), splitEnabled)
 	_, err := transactOnKeys(c, func(p goredis.Pipeliner, key string) {
 		p.Incr(t.Context(), "count")
 		p.Do(t.Context(), "INCRBYFLOAT", key, "1e4000")

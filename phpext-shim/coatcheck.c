@@ -2,7 +2,7 @@
  * Module lifecycle, INI directives and class registration. The rest is in src/:
  *
  *     client/   the connection and the protocol
- *     session/  the session save handler, built on client/
+ *     session/  the session save handlers, built on client/
  *     cache/    near cache reads and the key-value functions, built on client/
  *     call.c    coatcheck_call(), coatcheck_pipeline() and coatcheck_end_request()
  *
@@ -18,6 +18,7 @@
 #include "php_coatcheck.h"
 #include "php_coatcheck_compat.h"
 #include "coatcheck_arginfo.h"
+#include "src/session/migration.h"
 #include "src/session/session.h"
 #include "ext/spl/spl_exceptions.h"
 #include "ext/standard/info.h"
@@ -61,6 +62,9 @@ PHP_INI_BEGIN()
 	COAT_INI("session_locking", "On")
 	COAT_INI("merge_keys", "")
 	COAT_INI("label_key", "")
+	/* Checked by session_start(). PHP would ignore a value that is rejected here, and keep another stage. */
+	PHP_INI_ENTRY("coatcheck.migration_handler", "", PHP_INI_ALL, NULL)
+	PHP_INI_ENTRY("coatcheck.migration_stage", "", PHP_INI_ALL, NULL)
 PHP_INI_END()
 
 static PHP_GINIT_FUNCTION(coatcheck)
@@ -101,7 +105,10 @@ static PHP_MINIT_FUNCTION(coatcheck)
 		return FAILURE;
 	}
 	coat_install_decoding_guard();
-	return php_session_register_module(&coat_session_module);
+	if (php_session_register_module(&coat_session_module) == FAILURE) {
+		return FAILURE;
+	}
+	return coat_migration_startup();
 }
 
 static PHP_MSHUTDOWN_FUNCTION(coatcheck)
@@ -121,6 +128,7 @@ static PHP_RINIT_FUNCTION(coatcheck)
 
 static ZEND_MODULE_POST_ZEND_DEACTIVATE_D(coatcheck)
 {
+	coat_migration_cleanup();
 	coat_session_cleanup();
 	for (coat_connection *conn = COAT_G(connections); conn; conn = conn->next) {
 		coat_end_request(conn);
@@ -143,7 +151,7 @@ static PHP_MINFO_FUNCTION(coatcheck)
 	php_info_print_table_start();
 	php_info_print_table_row(2, "coatcheck support", "enabled");
 	php_info_print_table_row(2, "Version", PHP_COATCHECK_VERSION);
-	php_info_print_table_row(2, "Session save handler", "coatcheck");
+	php_info_print_table_row(2, "Session save handlers", "coatcheck, coatcheck_migration");
 	php_info_print_table_row(2, "Socket", socket);
 	php_info_print_table_row(2, "Connection", state);
 	php_info_print_table_end();

@@ -46,8 +46,11 @@ if test "$PHP_COATCHECK" != "no"; then
       src/client/region.c
       src/session/handle.c
       src/session/label.c
+      src/session/migration.c
       src/session/session.c
       src/session/session_client.c
+      src/session/store.c
+      src/session/trial.c
     ])],
     [$ext_shared], [], [$COATCHECK_CFLAGS])
   PHP_ADD_INCLUDE([$ext_srcdir])

@@ -44,8 +44,10 @@
 #include "ext/hash/php_hash.h"
 #define zend_bin2hex php_hash_bin2hex
 #define COAT_SAVE_PATH(save_path) (save_path)
+typedef const char *coat_open_argument;
 #else
 #define COAT_SAVE_PATH(save_path) ((save_path) ? ZSTR_VAL(save_path) : NULL)
+typedef zend_string *coat_open_argument;
 #endif
 
 #endif

@@ -18,7 +18,7 @@ coatcheck
 
 coatcheck support => enabled
 Version => %d.%d.%d
-Session save handler => coatcheck
+Session save handlers => coatcheck, coatcheck_migration
 Socket => %sdaemon.sock
 Connection => not connected (connects on first use)
 
@@ -29,6 +29,8 @@ coatcheck.lock_failure => unlocked => unlocked
 coatcheck.lock_lease => %d => no value
 coatcheck.lock_wait => %d => 30
 coatcheck.merge_keys => no value => no value
+coatcheck.migration_handler => no value => no value
+coatcheck.migration_stage => no value => no value
 coatcheck.prefix => no value => no value
 coatcheck.session_locking => On => On
 coatcheck.socket => %sdaemon.sock => /run/coatcheck/coatcheck.sock

@@ -727,6 +727,9 @@ void coat_end_worker_request(coat_connection *conn)
 	if (conn->locks || conn->pending_releases.length > 0) {
 		coat_batch_begin(&batch, conn, &COAT_G(settings), &err);
 		batch.fail_fast = true;
+		if (conn->is_unresponsive) { /* perhaps after a shorter timeout, such as that of a trial */
+			batch.timeout_ms = MIN(batch.timeout_ms, COAT_GRACE_PERIOD_MS);
+		}
 		coat_put_flag(coat_batch_add(&batch, ZEND_STRL("server.end_request")), "worker", true);
 		coat_batch_execute(&batch);
 	}

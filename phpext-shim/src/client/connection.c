@@ -17,9 +17,6 @@
 #define COAT_CONNECTIONS_MAX 16
 #define COAT_WAIT_SLICE_MS 1000
 
-/* How long a request waits for a daemon that is already unresponsive. */
-#define COAT_GRACE_PERIOD_MS 100
-
 /* Reconnect once the daemon has been unresponsive for this long. */
 #define COAT_MAX_UNRESPONSIVE_MS 60000
 

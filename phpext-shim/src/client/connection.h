@@ -16,6 +16,9 @@
 #include "src/client/region.h"
 #include <time.h>
 
+/* How long a request waits for a daemon that is already unresponsive. */
+#define COAT_GRACE_PERIOD_MS 100
+
 /* The state of the connection's most recent batch. */
 typedef enum {
 	COAT_BATCH_IDLE,

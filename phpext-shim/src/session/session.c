@@ -24,6 +24,8 @@
 #include "src/session/session.h"
 #include "src/session/handle.h"
 #include "src/session/label.h"
+#include "src/session/migration.h"
+#include "src/session/trial.h"
 #include "php_coatcheck.h"
 #include "php_coatcheck_compat.h"
 #include "zend_observer.h"
@@ -166,6 +168,7 @@ void coat_reset_session_history(void)
 {
 	COAT_G(created_id)[0] = '\0';
 	COAT_G(has_read_session) = false;
+	coat_trial_reset();
 }
 
 static zend_long coat_maxlifetime(void)
@@ -188,7 +191,7 @@ static zend_result coat_write_session(
 	bool is_unchanged = coat_is_unchanged(session, data);
 	coat_error err;
 
-	if (coat_send_commit(session, data, label, maxlifetime, &err) || (is_unchanged && err.kind == COAT_ERROR_REFUSED)) {
+	if (coat_send_commit(session, data, label, maxlifetime, &err) || (is_unchanged && session->was_rejected)) {
 		return SUCCESS;
 	}
 	coat_warn_failed(session, session->id, is_unchanged ? "refresh" : "write", &err);
@@ -221,8 +224,7 @@ PS_OPEN_FUNC(coatcheck)
 	char error[384];
 
 	if (COAT_G(session) && COAT_G(session)->is_opening) {
-		php_error_docref(
-			NULL, E_WARNING, "coatcheck: a signal handler cannot open a session while another is being opened");
+		php_error_docref(NULL, E_WARNING, COAT_NESTED_OPEN_MESSAGE);
 		return FAILURE;
 	}
 	/* session_reset() reopens without closing. Close first, or we would deadlock on our own
@@ -276,13 +278,16 @@ PS_READ_FUNC(coatcheck)
 	if (is_prefetched ? EG(exception) != NULL : !coat_open_interruptibly(mod_data, key)) {
 		return FAILURE;
 	}
-	if (session->is_loaded ? session->lock == COAT_LOCK_DENIED : session->err.kind == COAT_ERROR_BUSY) {
-		coat_report_lock_timeout(session);
-	} else if (!session->is_loaded) {
-		coat_warn(session, session->id, "failed to read", session->err.message);
-	}
 	if (!session->is_loaded) {
+		if (session->err.kind == COAT_ERROR_BUSY) {
+			coat_report_lock_timeout(session);
+		} else {
+			coat_warn(session, session->id, "failed to read", session->err.message);
+		}
 		return FAILURE;
+	}
+	if (session->lock == COAT_LOCK_DENIED && !session->settings.is_trial) { /* a trial has its own message */
+		coat_report_lock_timeout(session);
 	}
 	if (session->record == COAT_RECORD_MISSING && coat_is_strict_mode()) {
 		session->record = COAT_RECORD_ISSUED;
@@ -502,19 +507,40 @@ PHP_FUNCTION(coatcheck_session_info)
 	add_assoc_long(return_value, "waited_ms", session->waited_ms);
 }
 
+/* Loads the settings that session_start() would use. Throws and returns false on failure. */
+static bool coat_load_next_settings(coat_settings *settings)
+{
+	const char *save_path = COAT_INI_STRING("session.save_path");
+	char error[384];
+
+	if (PS(mod) == &coat_migration_module) {
+		zend_string *migration_error = coat_check_migration_settings();
+
+		if (migration_error) {
+			zend_value_error("%s", ZSTR_VAL(migration_error));
+			zend_string_release(migration_error);
+			return false;
+		}
+		save_path = coat_migrates_from_files() ? save_path : NULL;
+	} else if (PS(mod) != &coat_session_module) {
+		zend_throw_error(NULL, "coatcheck is not the session save handler");
+		return false;
+	}
+	if (!coat_settings_load(settings, save_path, error, sizeof(error))) {
+		zend_value_error("coatcheck: session.save_path: %s", error);
+		return false;
+	}
+	return true;
+}
+
 PHP_FUNCTION(coatcheck_session_settings)
 {
 	coat_settings settings;
-	char error[384];
 
 	ZEND_PARSE_PARAMETERS_NONE();
 	if (COAT_G(session)) {
 		settings = COAT_G(session)->settings;
-	} else if (PS(mod) != &coat_session_module) {
-		zend_throw_error(NULL, "coatcheck is not the session save handler");
-		RETURN_THROWS();
-	} else if (!coat_settings_load(&settings, COAT_INI_STRING("session.save_path"), error, sizeof(error))) {
-		zend_value_error("coatcheck: session.save_path: %s", error);
+	} else if (!coat_load_next_settings(&settings)) {
 		RETURN_THROWS();
 	}
 	array_init(return_value);

@@ -16,6 +16,7 @@
 #define COAT_TOKEN_LENGTH 32
 #define COAT_ROUTE_MAX 255
 #define COAT_ROUTE_VARIABLE "COATCHECK_ROUTE"
+#define COAT_NESTED_OPEN_MESSAGE "coatcheck: a signal handler cannot open a session while another is being opened"
 
 /* What the daemon has stored under the current ID. */
 typedef enum {
@@ -49,6 +50,7 @@ typedef struct coat_session {
 	bool is_loaded;     /* session.open succeeded */
 	bool is_undecoded;  /* a fatal error interrupted decoding, so $_SESSION is incomplete */
 	bool is_successor;  /* this request had read another session before this one */
+	bool was_rejected;  /* the daemon refused the latest commit */
 	coat_lock_outcome lock;
 	coat_record record;
 	zend_long copy; /* if the session was destroyed during the wait, its temporary copy; or 0 */
@@ -65,7 +67,8 @@ extern const ps_module coat_session_module;
 /* Frees a session that PHP did not close. It must not use the engine, which has shut down. */
 void coat_session_cleanup(void);
 
-/* Forgets which sessions this request has created and read, before a worker's next request. */
+/* Forgets which sessions this request has created and read, and what it has given up on, before a
+ * worker's next request. */
 void coat_reset_session_history(void);
 
 /* Protects sessions from PHP versions that write them after a fatal error during decoding. */
@@ -92,6 +95,10 @@ bool coat_is_unchanged(const coat_session *session, zend_string *data);
 bool coat_send_commit(
 	coat_session *session, zend_string *data, const zend_string *label, zend_long maxlifetime, coat_error *err);
 
+/* Stores another store's version of the session, and keeps the lock. Without the lock, any concurrent
+ * write causes a conflict. Returns false and sets err on failure. */
+bool coat_send_copy(coat_session *session, zend_string *data, zend_long maxlifetime, coat_error *err);
+
 /* Returns whether the session exists. On failure, returns false and sets err. */
 bool coat_send_exists(coat_session *session, const char *id, coat_error *err);
 
@@ -109,6 +116,10 @@ void coat_abandon_token(coat_session *session);
 
 /* Takes ownership of `data`, which may be NULL. */
 void coat_set_data(coat_session *session, zend_string *data);
+
+/* Sets `route` to $_SERVER['COATCHECK_ROUTE'] or the script file. It is never the URL, because paths and
+ * queries can contain secrets. */
+void coat_get_route(char route[COAT_ROUTE_MAX + 1]);
 
 /* Returns the innermost stack frame of the named internal function, or NULL. */
 zend_execute_data *coat_find_call_frame(const char *function);

@@ -1,4 +1,5 @@
 #include "src/session/session.h"
+#include "src/session/trial.h"
 #include "php_coatcheck.h"
 #include "php_coatcheck_compat.h"
 #include "SAPI.h"
@@ -39,10 +40,15 @@ static coat_buffer *coat_begin_session_request(const coat_session *session, coat
 	return out;
 }
 
+static bool coat_execute_batch(const coat_session *session, coat_batch *batch)
+{
+	return session->settings.is_trial ? coat_trial_execute(batch) : coat_batch_execute(batch);
+}
+
 /* An acquisition that times out is canceled, so its token needs no release. */
 static bool coat_execute_session_request(coat_session *session, coat_batch *batch)
 {
-	coat_batch_execute(batch);
+	coat_execute_batch(session, batch);
 	if ((batch->err->kind == COAT_ERROR_TIMEOUT && batch->locks) || batch->err->kind == COAT_ERROR_PROTOCOL) {
 		coat_abandon_token(session);
 	}
@@ -119,7 +125,7 @@ bool coat_confirm_lock(const coat_session *session)
 		return false;
 	}
 	coat_begin_session_request(session, &batch, "session.is_locked", session->id, true, &err);
-	return coat_batch_execute(&batch) && coat_read_value(&batch.result, &is_locked) && is_locked.number;
+	return coat_execute_batch(session, &batch) && coat_read_value(&batch.result, &is_locked) && is_locked.number;
 }
 
 void coat_release_session_lock(coat_session *session)
@@ -147,27 +153,33 @@ static bool coat_generate_token(coat_session *session)
 	return true;
 }
 
-/* Other clients see $_SERVER['COATCHECK_ROUTE'] or the script file, but never the URL, because paths
- * and queries can contain secrets. */
-static void coat_put_route(coat_buffer *out)
+void coat_get_route(char route[COAT_ROUTE_MAX + 1])
 {
 	/* Looking up $_SERVER directly does not populate it for a script that never uses it. */
 	zval *server = zend_hash_str_find_deref(&EG(symbol_table), ZEND_STRL("_SERVER"));
-	const char *route = SG(request_info).path_translated ? SG(request_info).path_translated : "";
+	const char *source = SG(request_info).path_translated ? SG(request_info).path_translated : "";
 	char *variable = NULL;
 
 	if (server && Z_TYPE_P(server) == IS_ARRAY) {
 		zval *name = zend_hash_str_find_deref(Z_ARRVAL_P(server), ZEND_STRL(COAT_ROUTE_VARIABLE));
 
-		route = name && Z_TYPE_P(name) == IS_STRING ? Z_STRVAL_P(name) : route;
+		source = name && Z_TYPE_P(name) == IS_STRING ? Z_STRVAL_P(name) : source;
 	} else {
 		variable = sapi_getenv(ZEND_STRL(COAT_ROUTE_VARIABLE));
-		route = variable ? variable : route;
+		source = variable ? variable : source;
 	}
-	coat_put_string(out, "route", route, MIN(strlen(route), COAT_ROUTE_MAX));
+	strlcpy(route, source, COAT_ROUTE_MAX + 1);
 	if (variable) {
 		efree(variable);
 	}
+}
+
+static void coat_put_route(coat_buffer *out)
+{
+	char route[COAT_ROUTE_MAX + 1];
+
+	coat_get_route(route);
+	coat_put_string(out, "route", route, strlen(route));
 }
 
 static void coat_describe_holder(coat_session *session, coat_cursor response)
@@ -373,6 +385,8 @@ typedef struct {
 	zend_string *data;
 	const zend_string *label; /* may be NULL */
 	zend_long maxlifetime;
+	const char *conflict_policy;
+	bool releases_lock;
 	bool is_touch;
 	/* Also send what the daemon rarely needs: the data of a touch, or the base of a merge. */
 	bool full_payload;
@@ -380,15 +394,13 @@ typedef struct {
 
 static void coat_put_commit(coat_buffer *out, const coat_session *session, const coat_commit *commit)
 {
-	const char *policy = coat_conflict_policy(session);
-
 	coat_put_int(out, "fencing_token", session->fencing_token);
 	if (!commit->is_touch || commit->full_payload) {
 		coat_put_string(out, "data", ZSTR_VAL(commit->data), ZSTR_LEN(commit->data));
 	}
 	coat_put_flag(out, "touch", commit->is_touch);
 	coat_put_int(out, "ttl_ms", coat_ttl_ms(commit->maxlifetime));
-	coat_put_flag(out, "release", session->lock == COAT_LOCK_GRANTED);
+	coat_put_flag(out, "release", commit->releases_lock && session->lock == COAT_LOCK_GRANTED);
 	coat_put_flag(out, "successor", session->is_successor);
 	if (session->lock != COAT_LOCK_GRANTED) {
 		coat_put_copy(out, session); /* otherwise it accompanies the token */
@@ -402,7 +414,7 @@ static void coat_put_commit(coat_buffer *out, const coat_session *session, const
 	if (commit->is_touch) {
 		return;
 	}
-	coat_put_string(out, "on_conflict", policy, strlen(policy));
+	coat_put_string(out, "on_conflict", commit->conflict_policy, strlen(commit->conflict_policy));
 	if (commit->full_payload) {
 		const char *format = zend_ini_string(ZEND_STRL("session.serialize_handler"), 0);
 
@@ -437,30 +449,50 @@ static bool coat_try_commit(coat_session *session, const coat_commit *commit, co
 	return stored.number;
 }
 
-bool coat_send_commit(
-	coat_session *session, zend_string *data, const zend_string *label, zend_long maxlifetime, coat_error *err)
+static bool coat_execute_commit(coat_session *session, coat_commit commit, coat_error *err)
 {
-	coat_commit commit = {.data = data, .label = label, .maxlifetime = maxlifetime};
 	bool stored;
 
 	if (session->record == COAT_RECORD_ISSUED) {
 		session->record = COAT_RECORD_MISSING; /* close must not retry a failed write */
 	}
-	commit.is_touch = coat_is_unchanged(session, data);
+	commit.is_touch = coat_is_unchanged(session, commit.data);
 	commit.full_payload = commit.is_touch && session->record == COAT_RECORD_MISSING;
 	stored = coat_try_commit(session, &commit, err);
 	if (!stored && err->kind == COAT_ERROR_NONE) {
 		commit.full_payload = true;
 		stored = coat_try_commit(session, &commit, err);
 	}
-	if (stored || err->kind == COAT_ERROR_REFUSED) {
+	session->was_rejected = err->kind == COAT_ERROR_REFUSED;
+	if (commit.releases_lock && (stored || session->was_rejected)) {
 		coat_mark_released(session);
 	}
 	if (stored) {
 		session->record = COAT_RECORD_STORED;
-		coat_set_data(session, zend_string_copy(data));
+		coat_set_data(session, zend_string_copy(commit.data));
 	} else if (err->kind == COAT_ERROR_NONE) {
 		coat_error_set(err, COAT_ERROR_INTERNAL, "the daemon did not store the session");
 	}
 	return stored;
+}
+
+bool coat_send_commit(
+	coat_session *session, zend_string *data, const zend_string *label, zend_long maxlifetime, coat_error *err)
+{
+	coat_commit commit = {
+		.data = data,
+		.label = label,
+		.maxlifetime = maxlifetime,
+		.conflict_policy = coat_conflict_policy(session),
+		.releases_lock = true,
+	};
+
+	return coat_execute_commit(session, commit, err);
+}
+
+bool coat_send_copy(coat_session *session, zend_string *data, zend_long maxlifetime, coat_error *err)
+{
+	coat_commit commit = {.data = data, .maxlifetime = maxlifetime, .conflict_policy = "reject"};
+
+	return coat_execute_commit(session, commit, err);
 }

@@ -73,10 +73,15 @@ func (p *pool) check(r *Report, options Options, namespaces map[namespace][]*poo
 	if p.settings.Extension != "" {
 		p.checkVersion(begin("version"))
 	}
-	if p.settings.usesExtension() {
-		p.checkSavePath(begin("save_path"))
-		p.checkNamespace(begin("namespace"), namespaces)
+	if !p.settings.usesExtension() {
+		return
 	}
+	if p.settings.isMigrating() {
+		p.checkMigration(begin("migration"))
+	} else {
+		p.checkSavePath(begin("save_path"))
+	}
+	p.checkNamespace(begin("namespace"), namespaces)
 }
 
 // fixInPool returns the fix that consists of changing a PHP setting.
@@ -89,9 +94,9 @@ func (p *pool) checkHandler(c check) {
 	const fixLoad = "Install php-coatcheck or add extension = coatcheck.so to php.ini, and restart php-fpm."
 	switch {
 	case s.usesExtension():
-		c.pass("session.save_handler is coatcheck")
-	case s.Handler == "coatcheck":
-		c.fail(fixLoad, "session.save_handler is coatcheck, but PHP %s has not loaded the extension", s.PHP)
+		c.pass("session.save_handler is %s", s.Handler)
+	case s.needsExtension():
+		c.fail(fixLoad, "session.save_handler is %s, but PHP %s has not loaded the extension", s.Handler, s.PHP)
 	default:
 		fix := fixInPool("session.save_handler", "coatcheck")
 		if s.Extension == "" {
@@ -100,8 +105,25 @@ func (p *pool) checkHandler(c check) {
 		if s.Handler != "files" {
 			fix += ` Also set session.save_path to "".`
 		}
-		c.warn(fix+" To keep existing sessions, run `coatcheck import` first. Ignore this if the site uses a coatcheck Composer package.",
+		c.warn(fix+" To keep existing sessions, follow /usr/share/doc/coatcheck/guides/migration.md instead. "+
+			"Ignore this if the site uses a coatcheck Composer package.",
 			"session.save_handler is %q, with session.save_path %s", s.Handler, describeSavePath(s.SavePath))
+	}
+}
+
+// checkMigration replaces checkSavePath, whose fix would take the old store away from the site.
+func (p *pool) checkMigration(c check) {
+	s := p.settings
+	switch {
+	case s.hasInvalidSavePath():
+		c.fail("Set coatcheck.migration_handler to the handler that the site has used so far, and reload php-fpm. "+
+			"If that is files, name its directory with an absolute path.",
+			"the old handler is files, but session.save_path %s is not a directory", describeSavePath(s.SavePath))
+	case s.areInvalid():
+		c.fail("Correct that setting in the pool's configuration, and reload php-fpm. See /usr/share/doc/coatcheck/guides/migration.md.",
+			"session_start() fails: %s", s.ExceptionMessage)
+	default:
+		c.pass("the pool is in stage %q, and the old handler is %q", s.MigrationStage, s.MigrationHandler)
 	}
 }
 
@@ -122,7 +144,7 @@ func (p *pool) checkSavePath(c check) {
 // connectionSeverity returns the status of a failed connection. A pool with another handler may not
 // need coatcheck at all.
 func (p *pool) connectionSeverity() Status {
-	if p.settings.Handler == "coatcheck" {
+	if p.settings.needsExtension() {
 		return Failed
 	}
 	return Warning
@@ -152,10 +174,13 @@ func (p *pool) checkSocket(c check, options Options) {
 	}
 	fix := fixStartDaemon + " If it is running, make the socket visible in the pool's chroot or container."
 	if socket != options.Socket {
-		fix = fixInPool("coatcheck.socket", options.Socket) + " Remove any other socket from session.save_path. " +
-			"If the pool's socket is the right one, start its daemon."
+		fix = fixInPool("coatcheck.socket", options.Socket)
+		if !s.isMigrating() {
+			fix += " Remove any other socket from session.save_path."
+		}
+		fix += " If the pool's socket is the right one, start its daemon."
 	}
-	if p.daemon.Disabled && s.Exception != "" && !s.hasInvalidSavePath() {
+	if p.daemon.Disabled && s.Exception != "" && !s.areInvalid() {
 		c.fail(fix+" If permission is denied: "+p.suggestAccess(socket), "%s", s.ExceptionMessage)
 		return
 	}
@@ -171,7 +196,7 @@ func (p *pool) checkSocket(c check, options Options) {
 		c.record(p.connectionSeverity(), "Raise the limit that the message names, or read the daemon's log.", "%s: %v", socket, err)
 	case err != nil:
 		c.record(p.connectionSeverity(), fix, "%s is not a coatcheck socket, or its daemon hangs: %v", socket, err)
-	case s.Exception != "" && !s.hasInvalidSavePath():
+	case s.Exception != "" && !s.areInvalid():
 		c.fail("Fix the daemon and the versions first. /usr/share/doc/coatcheck/guides/troubleshooting.md explains the message.",
 			"the pool can connect, but a request through the extension failed: %s", s.ExceptionMessage)
 	default:
@@ -185,7 +210,7 @@ func (p *pool) checkSocket(c check, options Options) {
 func (p *pool) suggestAccess(socket string) string {
 	info, err := os.Stat(socket)
 	if err != nil || !slices.Contains(p.daemonSockets, socket) {
-		return "Check that coatcheck.socket and session.save_path name a socket of the daemon that is meant for this site."
+		return "Check that the pool's settings, such as coatcheck.socket, name a socket of the daemon that is meant for this site."
 	}
 	for directory := filepath.Dir(socket); directory != filepath.Dir(directory); directory = filepath.Dir(directory) {
 		if info, err := os.Stat(directory); err == nil && !p.user.IsPermitted(info, account.Search) {
@@ -227,7 +252,7 @@ type namespace struct{ socket, user, prefix string }
 
 // resolveNamespace takes the user from the daemon, which applies session.user_aliases.
 func (p *pool) resolveNamespace() (namespace, error) {
-	if !p.settings.usesExtension() || p.settings.hasInvalidSavePath() {
+	if !p.settings.usesExtension() || p.settings.areInvalid() {
 		return namespace{}, errors.New("the pool's session settings are invalid")
 	}
 	status, err := p.daemon.decodeStatus()
@@ -248,7 +273,7 @@ func (p *pool) resolveNamespace() (namespace, error) {
 func (p *pool) checkNamespace(c check, namespaces map[namespace][]*pool) {
 	n, err := p.resolveNamespace()
 	if err != nil {
-		c.skip("Resolve the pool's other findings first, and use an absolute session.save_path.", "%v", err)
+		c.skip("Resolve the pool's other findings first, and name any session directory with an absolute path.", "%v", err)
 		return
 	}
 	prefix := strconv.Quote(n.prefix)
@@ -265,7 +290,12 @@ func (p *pool) checkNamespace(c check, namespaces map[namespace][]*pool) {
 		c.pass("no other pool uses user %s, prefix %s", n.user, prefix)
 		return
 	}
-	fix := fixInPool("coatcheck.prefix", "SITE") + " If session.save_path has a prefix option, change that instead. " +
-		"This logs the site's users out. Ignore this if the pools serve the same site."
+	fix := fixInPool("coatcheck.prefix", "SITE")
+	if p.settings.isMigrating() {
+		fix += " In the live stage, this logs the site's users out, so return to shadow first, and repeat the wait there."
+	} else {
+		fix += " If session.save_path has a prefix option, change that instead. This logs the site's users out."
+	}
+	fix += " Ignore this if the pools serve the same site."
 	c.warn(fix, "shares its sessions (user %s, prefix %s) with %s, so a login to one site can be valid on another", n.user, prefix, strings.Join(others, ", "))
 }

@@ -59,6 +59,10 @@ type settings struct {
 	TempDir   string `json:"temp_dir"`
 	Socket    string `json:"socket"`
 	Prefix    string `json:"prefix"`
+
+	MigrationStage   string `json:"migration_stage"`
+	MigrationHandler string `json:"migration_handler"`
+
 	// Exception is the class that a request through the extension threw. The message of a ValueError
 	// may quote SavePath.
 	Exception        string `json:"exception"`

@@ -19,10 +19,12 @@ $readSettings = static function (): array {
         'temp_dir' => (string) ini_get('sys_temp_dir'),
         'socket' => (string) ini_get('coatcheck.socket'),
         'prefix' => (string) ini_get('coatcheck.prefix'),
+        'migration_stage' => (string) ini_get('coatcheck.migration_stage'),
+        'migration_handler' => (string) ini_get('coatcheck.migration_handler'),
     ];
-    if ($result['handler'] === 'coatcheck' && $result['extension'] !== '') {
+    if (in_array($result['handler'], ['coatcheck', 'coatcheck_migration'], true) && $result['extension'] !== '') {
         try {
-            // Parses session.save_path and connects like session_start(), but opens no session.
+            // Checks the settings and connects like session_start(), but opens no session.
             $session = coatcheck_session_settings();
             $filter = ['prefix' => $session['prefix'], 'own_user' => true, 'label' => 'coatcheck doctor'];
             coatcheck_call('server.sessions', $filter, $session['timeout_ms'], $session['socket']);

@@ -12,11 +12,28 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/internal/migrate"
 )
 
+// isMigrating reports whether the pool's session handler writes both an old store and coatcheck.
+func (s settings) isMigrating() bool { return s.Handler == "coatcheck_migration" }
+
+// needsExtension reports whether session.save_handler names one of the extension's handlers.
+func (s settings) needsExtension() bool { return s.Handler == "coatcheck" || s.isMigrating() }
+
 // usesExtension reports whether the extension is the pool's session handler.
-func (s settings) usesExtension() bool { return s.Handler == "coatcheck" && s.Extension != "" }
+func (s settings) usesExtension() bool { return s.needsExtension() && s.Extension != "" }
+
+// areInvalid reports whether the extension rejected session.save_path or the settings of a migration.
+func (s settings) areInvalid() bool { return s.Exception == "ValueError" }
 
 // hasInvalidSavePath reports whether the extension rejected session.save_path.
-func (s settings) hasInvalidSavePath() bool { return s.Exception == "ValueError" }
+func (s settings) hasInvalidSavePath() bool {
+	return s.areInvalid() && strings.HasPrefix(s.ExceptionMessage, "coatcheck: session.save_path:")
+}
+
+// ignoresSavePath reports whether session.save_path is the address of a migration's old store, which
+// selects neither the daemon nor the namespace.
+func (s settings) ignoresSavePath() bool {
+	return s.isMigrating() && !strings.EqualFold(s.MigrationHandler, "files")
+}
 
 // splitSavePath returns the socket and the options in session.save_path, as coat_settings_load
 // (settings.c) does. ok is false if it names a directory.
@@ -34,7 +51,7 @@ func (s settings) splitSavePath() (socket, options string, ok bool) {
 // resolveSocket returns the daemon's socket for the pool, or fallback if it configures none.
 func (s settings) resolveSocket(fallback string) string {
 	socket := ""
-	if s.usesExtension() && !s.hasInvalidSavePath() {
+	if s.usesExtension() && !s.areInvalid() && !s.ignoresSavePath() {
 		socket, _, _ = s.splitSavePath()
 	}
 	return cmp.Or(socket, strings.TrimPrefix(s.Socket, "unix://"), fallback)
@@ -42,6 +59,9 @@ func (s settings) resolveSocket(fallback string) string {
 
 // resolvePrefix returns the prefix of the pool's sessions.
 func (s settings) resolvePrefix() (string, error) {
+	if s.ignoresSavePath() {
+		return migrate.SessionPrefix(s.TempDir, s.Prefix)
+	}
 	_, options, isSocket := s.splitSavePath()
 	if !isSocket {
 		return migrate.SessionPrefix(cmp.Or(s.SavePath, s.TempDir), s.Prefix)

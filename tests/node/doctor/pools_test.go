@@ -182,8 +182,10 @@ func TestDoctor_SkipsPoolThatAdmitsOnlyWebServer(t *testing.T) {
 func TestDoctor_FindsMissingExtension(t *testing.T) {
 	t.Parallel()
 	d := harness.StartDaemon(t, harness.SocketGroupSetting())
-	fpm := startFPM(t, harness.NewDir(t), []string{"session.save_handler=coatcheck"})
-	runDoctor(t, d, fpm).expect("pool fpm", "handler", "failed", "Install php-coatcheck")
+	for _, handler := range []string{"coatcheck", "coatcheck_migration"} {
+		fpm := startFPM(t, harness.NewDir(t), []string{"session.save_handler=" + handler})
+		runDoctor(t, d, fpm).expect("pool fpm", "handler", "failed", "Install php-coatcheck")
+	}
 }
 
 func TestDoctor_FindsOutdatedExtensionInHandshake(t *testing.T) {

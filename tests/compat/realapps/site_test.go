@@ -34,7 +34,7 @@ func startDaemon(t *testing.T) *harness.Daemon {
 
 // startSite serves docroot with its own nginx, php-fpm pool and session.save_path. It returns the
 // path of nginx's socket.
-func startSite(t *testing.T, daemon *harness.Daemon, db database, docroot string, m mode) string {
+func startSite(t *testing.T, daemon *harness.Daemon, db database, docroot string, m mode, poolConf ...string) string {
 	t.Helper()
 	dir := harness.NewDir(t)
 	harness.MkdirForWorkers(t, filepath.Join(dir, "sessions"))
@@ -48,7 +48,7 @@ func startSite(t *testing.T, daemon *harness.Daemon, db database, docroot string
 		ini = append(ini, "extension="+harness.Extension, "session.save_handler=coatcheck", "coatcheck.socket="+daemon.Socket())
 	}
 	t.Cleanup(func() { checkErrorLog(t, errorLog) })
-	harness.StartPool(t, dir, harness.PoolConfig{Workers: workers, Ini: ini, Docroot: docroot, Extensions: true})
+	harness.StartPool(t, dir, harness.PoolConfig{Workers: workers, Ini: ini, Conf: poolConf, Docroot: docroot, Extensions: true})
 
 	socket := filepath.Join(dir, "web.sock")
 	config := filepath.Join(dir, "nginx.conf")
@@ -82,7 +82,7 @@ http {
 }
 `
 
-var sessionError = regexp.MustCompile(`.*(coatcheck at |coatcheck: |session_\w+\(\): |Failed to write session|Fatal error).*`)
+var sessionError = regexp.MustCompile(`.*(coatcheck at |coatcheck migration \(\w+\): failed |coatcheck: |session_\w+\(\): |Failed to write session|Fatal error).*`)
 
 func checkErrorLog(t *testing.T, path string) {
 	t.Helper()

@@ -4,6 +4,7 @@ declare(strict_types=1);
 
 namespace Coatcheck\Client;
 
+use Coatcheck\Client\Migration\TrialTransport;
 use Coatcheck\Client\Testing\InMemoryTransport;
 use Coatcheck\Client\Transport\ConnectionPool;
 use Coatcheck\Client\Transport\ExtensionTransport;
@@ -58,27 +59,6 @@ final class Client implements ClientInterface
         return new self($useExtension ? new ExtensionTransport($options->socket) : new StreamTransport($options));
     }
 
-    /**
-     * Like connect(), for a session handler whose timeout applies with either transport, and to no
-     * other client.
-     *
-     * @param mixed $timeoutMs a number of milliseconds; null or empty for the default
-     * @param array<string, mixed> $options
-     *
-     * @throws InvalidArgumentException if the socket, the timeout or an option is invalid
-     *
-     * @internal
-     */
-    public static function connectForSessions(?string $dsn, mixed $timeoutMs, array $options = []): self
-    {
-        if ($timeoutMs === null || $timeoutMs === '') {
-            return self::connect($dsn, $options);
-        }
-        $timeoutMs = SessionOptions::parseMilliseconds('timeout_ms', $timeoutMs);
-        $client = self::connect($dsn, ['timeout' => $timeoutMs / 1000] + $options);
-        return $client->extensionSocket === null ? $client : new self(new ExtensionTransport($client->extensionSocket, $timeoutMs));
-    }
-
     /** Returns the INI setting coatcheck.socket, or DEFAULT_SOCKET if it is not set. */
     public static function getDefaultSocket(): string
     {
@@ -96,6 +76,7 @@ final class Client implements ClientInterface
         RequestContext::reset();
         ExtensionTransport::endRequest();
         ConnectionPool::endRequest();
+        TrialTransport::endRequest();
         if (class_exists(InMemoryTransport::class, false)) {
             InMemoryTransport::endRequest();
         }

@@ -32,10 +32,11 @@ final class ConnectOptions
     /**
      * @param string $dsn /path, unix:///path or coatcheck:///path?timeout=2
      * @param array<string, mixed> $options override the options in the DSN
+     * @param bool $failsFast whether to fail instead of waiting for a daemon that is restarting
      *
      * @throws InvalidArgumentException if the path or an option is invalid
      */
-    public function __construct(string $dsn, array $options = [])
+    public function __construct(string $dsn, array $options = [], public readonly bool $failsFast = false)
     {
         [$this->socket, $query] = self::parseDsn($dsn);
         $options += $query;

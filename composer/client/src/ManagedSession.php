@@ -4,6 +4,7 @@ declare(strict_types=1);
 
 namespace Coatcheck\Client;
 
+use Coatcheck\Client\Migration\Stage;
 use Coatcheck\ConnectionException;
 use Coatcheck\Exception as CoatcheckException;
 use Coatcheck\OutcomeUnknownException;
@@ -239,6 +240,12 @@ final class ManagedSession
         return $this->lockState === SessionLockState::Denied;
     }
 
+    /** Like lacksLock(), but false in a trial, which logs a message of its own. */
+    public function shouldLogLockTimeout(): bool
+    {
+        return $this->lacksLock() && $this->options->stage !== Stage::Trial;
+    }
+
     /** True only if the daemon confirms that this process holds the lock. */
     public function confirmLock(): bool
     {
@@ -276,7 +283,7 @@ final class ManagedSession
 
     /**
      * Writes the data and atomically releases the lock. Unchanged data only refreshes the TTL, so a
-     * rejection is ignored in that case.
+     * rejection is ignored in that case. So is one that the stage of a migration tolerates.
      *
      * @param string|null $label the label of $data; empty for none, null to keep the stored one
      * @param bool $isBookkeeping whether only the framework's own entries have changed
@@ -289,7 +296,7 @@ final class ManagedSession
         try {
             $this->commit($data, $label, isBookkeeping: $isBookkeeping);
         } catch (RefusedException $rejection) {
-            if (!$this->isUnchanged($data)) {
+            if (!$this->isUnchanged($data) && !$this->options->stage?->toleratesRejection($rejection->getReason())) {
                 throw $rejection;
             }
         }

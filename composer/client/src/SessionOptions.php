@@ -4,6 +4,7 @@ declare(strict_types=1);
 
 namespace Coatcheck\Client;
 
+use Coatcheck\Client\Migration\Stage;
 use Coatcheck\InvalidArgumentException;
 
 /**
@@ -61,10 +62,11 @@ final class SessionOptions
     /**
      * @param array<string, mixed> $options
      * @param string $directory from SavePath::resolveDirectory(); qualifies the prefix
+     * @param Stage|null $stage null unless the handler is part of a migration
      *
      * @throws InvalidArgumentException if a name or value is invalid
      */
-    public function __construct(array $options = [], string $directory = '')
+    public function __construct(array $options = [], string $directory = '', public readonly ?Stage $stage = null)
     {
         foreach (array_diff_key($options, self::DEFAULTS) as $name => $unknown) {
             throw self::createUnknownOptionError($name, array_keys(self::DEFAULTS));
@@ -86,10 +88,11 @@ final class SessionOptions
             ? null
             : self::parseSeconds('lock_lease', $options['lock_lease'], 0.001);
         $this->waitSeconds = self::parseSeconds('lock_wait', $options['lock_wait'], 0);
-        $this->lockFailure = is_string($options['lock_failure']) ? strtolower($options['lock_failure']) : '';
-        if (!in_array($this->lockFailure, ['unlocked', 'readonly', 'fail'], true)) {
+        $lockFailure = is_string($options['lock_failure']) ? strtolower($options['lock_failure']) : '';
+        if (!in_array($lockFailure, ['unlocked', 'readonly', 'fail'], true)) {
             throw self::createInvalidValueError('lock_failure', $options['lock_failure'], 'unlocked, fail or readonly');
         }
+        $this->lockFailure = $stage === Stage::Trial ? 'unlocked' : $lockFailure;
     }
 
     public function ttlSeconds(): float

@@ -21,12 +21,9 @@ return [
     // Writes sessions both to the store that SESSION_DRIVER names and to coatcheck.
     'migration' => [
 
-        // "shadow" reads the old store, and "live" reads coatcheck. Null turns dual writes off.
+        // "trial" reads the old store, and gives up on coatcheck after 250 ms. "shadow" reads the old
+        // store too, but waits for coatcheck. "live" reads coatcheck. Null turns dual writes off.
         'stage' => env('COATCHECK_MIGRATION_STAGE'),
-
-        // The session handler's response timeout while a stage is set. Use 250 in "shadow", so that
-        // a hung daemon hardly delays a page, and null in "live", which must outlast a failover.
-        'timeout_ms' => env('COATCHECK_MIGRATION_TIMEOUT_MS'),
     ],
 
     // Applies when SESSION_DRIVER=coatcheck, and during a migration. Set the session lifetime in

@@ -30,16 +30,4 @@ final class ClientRegistry
         $dsn ??= $this->defaultDsn ?? Client::getDefaultSocket();
         return $this->clients[$dsn] ??= Client::connect($dsn, $this->options);
     }
-
-    /**
-     * Returns the default client, unless the session handler has its own timeout.
-     *
-     * @throws \Coatcheck\InvalidArgumentException if the DSN, the timeout or a client option is invalid
-     *
-     * @internal
-     */
-    public function getForSessions(mixed $timeoutMs): ClientInterface
-    {
-        return blank($timeoutMs) ? $this->get() : Client::connectForSessions($this->defaultDsn, $timeoutMs, $this->options);
-    }
 }

@@ -5,6 +5,7 @@ declare(strict_types=1);
 namespace Coatcheck\Laravel;
 
 use Coatcheck\Client\ClientInterface;
+use Coatcheck\Client\Migration\Stage;
 use Coatcheck\Client\SessionOptions;
 use Coatcheck\Laravel\Cache\CoatcheckRepository;
 use Coatcheck\Laravel\Cache\CoatcheckStore;
@@ -155,10 +156,12 @@ final class CoatcheckServiceProvider extends ServiceProvider
         $settings['merge_keys'] = SessionOptions::joinMergeKeys(Payload::BOOKKEEPING_KEYS, $settings['merge_keys'] ?? []);
         $settings['serialization'] = $config->get('session.serialization', 'php');
         $settings['encrypter'] = $config->get('session.encrypt') ? $app->make('encrypter') : null;
-        $timeoutMs = filled($config->get('coatcheck.migration.stage')) ? $config->get('coatcheck.migration.timeout_ms') : null;
+        $stage = Stage::parseOptional($config->get('coatcheck.migration.stage'));
+        $settings['stage'] = $stage;
+        $client = $app->make(ClientRegistry::class)->get();
         $createHandler = static fn () => new CoatcheckSessionHandler(
-            $app->make(ClientRegistry::class)->getForSessions($timeoutMs),
-            new SessionOptions(array_intersect_key($settings, SessionOptions::DEFAULTS)),
+            $stage?->adaptClient($client) ?? $client,
+            new SessionOptions(array_intersect_key($settings, SessionOptions::DEFAULTS), stage: $stage),
             new CurrentRequest($settings['read_only'] ?? [], $settings['merge'] ?? [], $tracker),
             $app->make('log'),
             new Payload($settings['serialization'], $settings['encrypter']),

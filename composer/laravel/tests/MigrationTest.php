@@ -4,6 +4,7 @@ declare(strict_types=1);
 
 namespace Coatcheck\Laravel\Tests;
 
+use Coatcheck\Client\Client;
 use Coatcheck\Client\SessionHandle;
 use Coatcheck\Client\Tests\Support\Daemon;
 use Coatcheck\Client\Tests\Support\Thrown;
@@ -46,6 +47,7 @@ final class MigrationTest extends LaravelTestCase
 
     protected function tearDown(): void
     {
+        Client::endRequest();
         ini_restore('error_log');
         parent::tearDown();
     }
@@ -159,15 +161,15 @@ final class MigrationTest extends LaravelTestCase
         self::assertFileDoesNotExist("$this->directory/$id");
     }
 
-    public function testShadowOutlastsHungDaemon(): void
+    public function testTrialOutlastsHungDaemon(): void
     {
         $id = $this->logIn(null);
         $daemon = Daemon::start();
         $daemon->pause();
-        $config = ['coatcheck.dsn' => "$daemon->socket?timeout=20", 'coatcheck.migration.timeout_ms' => '250'];
+        $config = ['coatcheck.dsn' => "$daemon->socket?timeout=20"];
 
         $start = microtime(true);
-        $this->visit($id, static fn (Store $session) => $session->put('cart', 1), $config + $this->configure('shadow'));
+        $this->visit($id, static fn (Store $session) => $session->put('cart', 1), $config + $this->configure('trial'));
 
         self::assertLessThan(15, microtime(true) - $start);
         self::assertStringContainsString('cart', file_get_contents("$this->directory/$id"));
@@ -217,10 +219,9 @@ final class MigrationTest extends LaravelTestCase
     public function testUnusableSetupsAreRejected(): void
     {
         $setups = [
-            'valid stages are shadow and live' => ['coatcheck.migration.stage' => 'dual'],
+            'valid stages are trial, shadow and live' => ['coatcheck.migration.stage' => 'dual'],
             'valid drivers are file' => ['session.driver' => 'cookie'],
             'from coatcheck to itself' => ['session.driver' => 'coatcheck'],
-            'timeout_ms has an invalid value' => ['coatcheck.migration.timeout_ms' => '0.25'],
         ];
         foreach ($setups as $message => $config) {
             $visit = fn () => $this->visit(null, static fn () => null, $config + $this->configure('live'));

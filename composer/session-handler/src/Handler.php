@@ -8,6 +8,7 @@ use Coatcheck\Client\Client;
 use Coatcheck\Client\ClientInterface;
 use Coatcheck\Client\ManagedSession;
 use Coatcheck\Client\ManagedSessionHandlerInterface;
+use Coatcheck\Client\Migration\Stage;
 use Coatcheck\Client\Reason;
 use Coatcheck\Client\RequestContext;
 use Coatcheck\Client\SessionLabel;
@@ -65,19 +66,20 @@ final class Handler implements
 
     /**
      * @param array<string, mixed> $options see Settings
+     * @param Stage|null $stage only for migrate()
      *
      * @throws InvalidArgumentException if an option is invalid
      */
-    public function __construct(private readonly array $options = [])
+    public function __construct(private readonly array $options = [], private readonly ?Stage $stage = null)
     {
-        $this->connect(new Settings($options));
+        $this->connect(new Settings($options, stage: $stage));
     }
 
     public function open(string $path, string $name): bool
     {
         $this->close(); // otherwise session_reset() would deadlock on this request's own lock
         try {
-            $this->connect(Settings::withSavePath($this->options, $path));
+            $this->connect(Settings::withSavePath($this->options, $path, $this->stage));
         } catch (ExceptionInterface $exception) {
             Warnings::raise("coatcheck: session.save_path: {$exception->getMessage()}");
             return false;
@@ -119,7 +121,7 @@ final class Handler implements
             Warnings::raiseReadFailure($this->settings->socket, $id, $opened);
             return false;
         }
-        if ($this->session->lacksLock()) {
+        if ($this->session->shouldLogLockTimeout()) {
             $policy = $this->settings->session->lockFailure;
             Warnings::reportLockTimeout($this->settings->socket, $id, $opened->waitedSeconds, $opened->holder, $policy);
         }
@@ -233,7 +235,7 @@ final class Handler implements
     {
         if (session_status() !== PHP_SESSION_ACTIVE) {
             try {
-                $this->connect(Settings::withSavePath($this->options, (string) session_save_path()));
+                $this->connect(Settings::withSavePath($this->options, (string) session_save_path(), $this->stage));
             } catch (ExceptionInterface $exception) {
                 throw new \ValueError("coatcheck: session.save_path: {$exception->getMessage()}", 0, $exception);
             }
@@ -251,7 +253,8 @@ final class Handler implements
     private function connect(Settings $settings): void
     {
         if ($this->client === null || !$settings->hasSameConnection($this->settings)) {
-            $this->client = Client::connectForSessions($settings->socket, $settings->timeoutMs, $settings->connection);
+            $client = Client::connect($settings->socket, $settings->connection);
+            $this->client = $this->stage?->adaptClient($client) ?? $client;
         }
         $this->settings = $settings;
     }

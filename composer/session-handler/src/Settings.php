@@ -6,6 +6,7 @@ namespace Coatcheck\Session;
 
 use Coatcheck\Client\Client;
 use Coatcheck\Client\IniSettings;
+use Coatcheck\Client\Migration\Stage;
 use Coatcheck\Client\SavePath;
 use Coatcheck\Client\SessionOptions;
 use Coatcheck\InvalidArgumentException;
@@ -26,7 +27,6 @@ final class Settings
 
     public readonly string $socket;
     public readonly SessionOptions $session;
-    public readonly ?int $timeoutMs;
 
     /** @var array<string, mixed> the options of Client::connect() */
     public readonly array $connection;
@@ -37,11 +37,11 @@ final class Settings
      *
      * @throws InvalidArgumentException if a name or value is invalid
      */
-    public function __construct(array $options = [], string $directory = '')
+    public function __construct(array $options = [], string $directory = '', ?Stage $stage = null)
     {
         self::rejectUnknownOptions($options, [...self::SAVE_PATH_OPTIONS, 'socket', 'transport']);
         $options += ['socket' => Client::getDefaultSocket()];
-        // The transports read coatcheck.timeout_ms themselves, and an override costs time in every call.
+        // The transports read coatcheck.timeout_ms themselves.
         foreach (array_diff(self::SAVE_PATH_OPTIONS, ['timeout_ms']) as $name) {
             $options[$name] ??= IniSettings::get($name);
         }
@@ -61,12 +61,15 @@ final class Settings
             'lock_lease' => $options['lock_lease'],
             'lock_wait' => $options['lock_wait'],
             'lock_failure' => $options['lock_failure'],
-        ], $directory);
+        ], $directory, $stage);
         $connection = array_intersect_key($options, ['transport' => true]);
         if (isset($options['connect_timeout_ms'])) {
             $connection['connect_timeout'] = SessionOptions::parseMilliseconds('connect_timeout_ms', $options['connect_timeout_ms']) / 1000;
         }
-        $this->timeoutMs = isset($options['timeout_ms']) ? SessionOptions::parseMilliseconds('timeout_ms', $options['timeout_ms']) : null;
+        if (isset($options['timeout_ms'])) {
+            $connection['timeout'] = SessionOptions::parseMilliseconds('timeout_ms', $options['timeout_ms']) / 1000;
+            $connection['transport'] ??= 'stream'; // the extension would use coatcheck.timeout_ms
+        }
         $this->connection = $connection;
     }
 
@@ -78,10 +81,10 @@ final class Settings
      * @throws InvalidArgumentException if the path is invalid or contains a setting that is not
      *     allowed there
      */
-    public static function withSavePath(array $options, string $savePath): self
+    public static function withSavePath(array $options, string $savePath, ?Stage $stage = null): self
     {
         if (SavePath::isSocket($savePath)) {
-            return new self(['socket' => $savePath] + $options);
+            return new self(['socket' => $savePath] + $options, stage: $stage);
         }
         if (stripos($savePath, 'unix:') !== 0) {
             $directory = SavePath::resolveDirectory($savePath) ?? throw new InvalidArgumentException(sprintf(
@@ -89,7 +92,7 @@ final class Settings
                     . 'If it is left over from Redis or memcached, remove the setting, and give each site its own coatcheck.prefix',
                 explode('?', $savePath)[0], // the options of a Redis address can contain its password
             ));
-            return new self($options, $directory);
+            return new self($options, $directory, $stage);
         }
         [$path, $query] = explode('?', $savePath, 2) + [1 => ''];
         $path = (string) preg_replace('#^unix:(//)?#i', '', $path);
@@ -105,13 +108,13 @@ final class Settings
             $overrides[$name] = rawurldecode($value);
         }
         self::rejectUnknownOptions($overrides, self::SAVE_PATH_OPTIONS);
-        return new self($overrides + $options);
+        return new self($overrides + $options, stage: $stage);
     }
 
     /** Reports whether a client created with $other can be reused for these settings. */
     public function hasSameConnection(self $other): bool
     {
-        return $this->socket === $other->socket && $this->timeoutMs === $other->timeoutMs && $this->connection === $other->connection;
+        return $this->socket === $other->socket && $this->connection === $other->connection;
     }
 
     /**

@@ -5,6 +5,7 @@ declare(strict_types=1);
 namespace Coatcheck\Session;
 
 use Coatcheck\BusyException;
+use Coatcheck\Client\LockHolder;
 use Coatcheck\Client\Process;
 use Coatcheck\Client\Reason;
 use Coatcheck\Client\SessionHandle;
@@ -79,13 +80,7 @@ final class Warnings
         ?array $holder,
         string $lockFailure,
     ): void {
-        $holderDescription = $holder === null ? 'other requests are ahead in the lock queue' : sprintf(
-            'pid %d (%s, %s) has held the lock for %.1f s',
-            $holder['pid'] ?? 0,
-            ($holder['sapi'] ?? '') ?: 'unknown SAPI',
-            ($holder['route'] ?? '') ?: 'unknown script',
-            ($holder['held_ms'] ?? 0) / 1000,
-        );
+        $holderDescription = LockHolder::describe($holder);
         $waited = sprintf('timed out after %.1f s waiting for', $waitedSeconds);
         $warning = self::format($socket, $id, $waited, "$holderDescription; " . self::CONSEQUENCES[$lockFailure]);
         if ($lockFailure === 'fail') {

@@ -38,7 +38,7 @@ if (!\function_exists(__NAMESPACE__ . '\\register')) {
      * Registers a save handler that writes both the site's old store and coatcheck. Call it before
      * session_start(), and leave session.save_handler and session.save_path as they are.
      *
-     * @param Stage|string $stage "shadow" reads the old store, and "live" reads coatcheck
+     * @param Stage|string $stage "trial" and "shadow" read the old store, and "live" reads coatcheck
      * @param array<string, mixed> $options as for register()
      * @param \SessionHandlerInterface|null $old the site's own handler; by default session.save_handler
      * @return Handler coatcheck's handler, for userSessions() and lastError()
@@ -64,7 +64,7 @@ if (!\function_exists(__NAMESPACE__ . '\\register')) {
         if ($old instanceof \SessionHandler && $module === 'coatcheck') {
             throw DualWriteHandler::createSelfMigrationError();
         }
-        $coatcheck = new Handler($options);
+        $coatcheck = new Handler($options, $stage);
         $isSavePathAddress = !\in_array($module, ['files', 'user', 'coatcheck'], true);
         // As in register(), there is no shutdown function.
         $isAccepted = \session_set_save_handler(new DualWriteHandler($stage, $old, $coatcheck, $isSavePathAddress), false);

@@ -280,7 +280,7 @@ final class MigrationTest extends SessionTestCase
 
     public function testUnusableSetupsAreRejected(): void
     {
-        self::assertStringContainsString('"dual"; valid stages are shadow and live', $this->start('dual', '')->wait());
+        self::assertStringContainsString('"dual"; valid stages are trial, shadow and live', $this->start('dual', '')->wait());
         self::assertStringContainsString('pass it to migrate() as $old', $this->start('live', '', ['register' => '1'])->wait());
         $this->ini += Ini::extension($this->daemon->socket) + ['session.save_handler' => 'coatcheck'];
         self::assertStringContainsString('from coatcheck to itself', $this->start('live', '')->wait());

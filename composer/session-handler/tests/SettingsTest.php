@@ -56,8 +56,8 @@ final class SettingsTest extends TestCase
             foreach ([[], ['lock_failure' => 'readonly', 'timeout_ms' => 3000]] as $options) {
                 $settings = new Coatcheck\Session\Settings($options);
                 $connection = new Coatcheck\Client\ConnectOptions($settings->socket, $settings->connection);
-                $timeoutMs = $settings->timeoutMs ?? 1000 * $connection->timeoutSeconds;
-                echo implode(' ', get_object_vars($settings->session)), " $connection->connectTimeoutSeconds $timeoutMs\n";
+                $timeoutMs = 1000 * $connection->timeoutSeconds;
+                echo implode(' ', array_filter(get_object_vars($settings->session))), " $connection->connectTimeoutSeconds $timeoutMs\n";
             }
             PHP;
         $ini = [

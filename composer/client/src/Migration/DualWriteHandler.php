@@ -13,8 +13,8 @@ use Coatcheck\InvalidArgumentException;
 /**
  * Writes sessions to a site's old store and to coatcheck, and serves them from the stage's primary.
  *
- * - Both stages read coatcheck first and write it last. Its lock therefore covers the reads and
- *   writes of the old store, and hosts in different stages exclude each other.
+ * - Every stage reads coatcheck first and writes it last. Its lock therefore covers the reads and
+ *   writes of the old store, and hosts in different stages exclude each other, until a trial gives up.
  * - The primary's results, warnings and exceptions reach the application unchanged. The secondary's
  *   never do; see StoreGuard.
  * - A store that could not be read is not written, but a logout is still attempted there.
@@ -163,7 +163,7 @@ class DualWriteHandler implements \SessionHandlerInterface, \SessionIdInterface,
     {
         $id ??= '';
         $versions = $this->takeVersions($id);
-        if ($this->stage === Stage::Shadow && $versions?->differ()) {
+        if ($this->stage !== Stage::Live && $versions?->differ()) {
             // Waiters get coatcheck's version, and only a session that it has leaves a tombstone.
             $session = $this->coatcheck->findSession($id);
             $this->callCoatcheck('write', $id, static fn () => $session?->commit((string) $versions->old, release: false));
@@ -194,7 +194,7 @@ class DualWriteHandler implements \SessionHandlerInterface, \SessionIdInterface,
     /** Reports whether the primary is a handler that generates its own IDs. */
     private function usesCustomIds(): bool
     {
-        return $this->stage === Stage::Shadow && !self::isBuiltIn($this->old) && method_exists($this->old, 'create_sid');
+        return $this->stage !== Stage::Live && !self::isBuiltIn($this->old) && method_exists($this->old, 'create_sid');
     }
 
     /** Returns null if the primary has no such session. A failed read counts as a session, which keeps the cookie. */
@@ -283,7 +283,7 @@ class DualWriteHandler implements \SessionHandlerInterface, \SessionIdInterface,
             $inOldStore === false => false,
             default => $this->callOldStore('write', $id, fn () => $save($this->old, $inOldStore)),
         };
-        $hasPrimaryFailed = $this->stage === Stage::Shadow && $oldResult === false;
+        $hasPrimaryFailed = $this->stage !== Stage::Live && $oldResult === false;
         $coatcheckResult = false;
         try {
             if (!$hasPrimaryFailed && $inCoatcheck !== false) {
@@ -367,7 +367,7 @@ class DualWriteHandler implements \SessionHandlerInterface, \SessionIdInterface,
      */
     private function selectPrimary(mixed $ofOldStore, mixed $ofCoatcheck): mixed
     {
-        return $this->stage === Stage::Shadow ? $ofOldStore : $ofCoatcheck;
+        return $this->stage === Stage::Live ? $ofCoatcheck : $ofOldStore;
     }
 
     private function callOldStore(string $action, #[\SensitiveParameter] string $id, \Closure $operation): mixed
@@ -375,7 +375,7 @@ class DualWriteHandler implements \SessionHandlerInterface, \SessionIdInterface,
         if ($this->hasOldStoreFailedToOpen) {
             return false;
         }
-        return $this->stage === Stage::Shadow ? $operation() : $this->oldStoreGuard->run($action, $id, $operation);
+        return $this->stage === Stage::Live ? $this->oldStoreGuard->run($action, $id, $operation) : $operation();
     }
 
     private function callCoatcheck(string $action, #[\SensitiveParameter] string $id, \Closure $operation): mixed

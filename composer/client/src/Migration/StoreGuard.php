@@ -4,14 +4,10 @@ declare(strict_types=1);
 
 namespace Coatcheck\Client\Migration;
 
-use Coatcheck\Client\Process;
 use Coatcheck\Client\SessionHandle;
 
 /**
  * Keeps a store from affecting a request, and logs what that store has missed.
- *
- * Operators proceed when the messages stop, so they go to PHP's error log. An application's logger
- * commonly discards warnings in production.
  *
  * @internal
  */
@@ -50,19 +46,14 @@ final class StoreGuard
         self::restoreCookies($cookies);
         if ($result === false) {
             $object = $id === '' ? 'sessions' : 'session ' . SessionHandle::of($id);
-            $this->log("failed to $action $object in $this->storeName: " . self::redact($cause, $id));
+            $this->stage->log("failed to $action $object in $this->storeName: " . self::redact($cause, $id));
         }
         return $result;
     }
 
     public function logMissingSession(#[\SensitiveParameter] string $id): void
     {
-        $this->log('session ' . SessionHandle::of($id) . " was missing from $this->storeName");
-    }
-
-    private function log(string $message): void
-    {
-        Process::logError("coatcheck migration ({$this->stage->value}): $message");
+        $this->stage->log('session ' . SessionHandle::of($id) . " was missing from $this->storeName");
     }
 
     /** Database libraries wrap an exception to add the query's parameters, which include the data. */

@@ -193,11 +193,11 @@ final class Connection
                 $this->adoptStream($stream);
                 return;
             }
-            $isRestarting = in_array($errno, self::ECONNREFUSED, true) && $this->wasRecentlyAlive();
+            $awaitsRestart = !$this->options->failsFast && in_array($errno, self::ECONNREFUSED, true) && $this->wasRecentlyAlive();
             // systemd's RuntimeDirectory= removes the socket while a service restarts
             $isTransient = in_array($errno, [...self::EAGAIN, ...self::EINTR], true)
                 || ($this->wasConnected && in_array($errno, self::ENOENT, true));
-            if (!$isRestarting && (!$isTransient || $deadline->hasExpired())) {
+            if (!$awaitsRestart && (!$isTransient || $deadline->hasExpired())) {
                 $this->wasConnected = false;
                 $details = in_array($errno, self::PERMISSION_ERRORS, true) ? ['reason' => Reason::PERMISSION_DENIED] : [];
                 throw ExceptionFactory::create(ConnectionException::class, $this->describeConnectError($errno, $errorMessage), $details);

@@ -67,6 +67,17 @@ final class ConnectionPool
         }
     }
 
+    /** Closes the connections that have no batch in flight. */
+    public function close(): void
+    {
+        $this->liveness->reset();
+        foreach ([...$this->blocking, ...$this->yielding] as $connection) {
+            if (!$connection->isBusy()) {
+                $connection->close();
+            }
+        }
+    }
+
     public function registerAsLockHolder(): void
     {
         self::$lockHolders ??= new \WeakMap();

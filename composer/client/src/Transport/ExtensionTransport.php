@@ -15,15 +15,11 @@ use Coatcheck\InvalidArgumentException;
  */
 final class ExtensionTransport implements TransportInterface
 {
-    /** @var array<string, StreamTransport> by socket and timeout; like the extension's, they outlive their clients */
+    /** @var array<string, StreamTransport> by socket; like the extension's, they outlive their clients */
     private static array $coroutineTransports = [];
 
-    /**
-     * @param int|null $timeoutMs replaces coatcheck.timeout_ms in call(), if scripts may change it
-     *
-     * @throws InvalidArgumentException if the extension is not loaded or uses another socket
-     */
-    public function __construct(private readonly string $socket, private readonly ?int $timeoutMs = null)
+    /** @throws InvalidArgumentException if the extension is not loaded or uses another socket */
+    public function __construct(private readonly string $socket)
     {
         if (!self::supportsSocket($socket)) {
             throw new InvalidArgumentException(extension_loaded('coatcheck')
@@ -51,17 +47,10 @@ final class ExtensionTransport implements TransportInterface
         if (Coroutine::isRunning()) {
             return $this->getCoroutineTransport()->call($method, $params);
         }
-        // The timeout argument of coatcheck_call() would also limit the wait for a lock.
-        $overridesTimeout = $this->timeoutMs !== null && function_exists('ini_set');
-        $previousTimeout = $overridesTimeout ? ini_set('coatcheck.timeout_ms', (string) $this->timeoutMs) : false;
         try {
             return coatcheck_call($method, $params, null, $this->socket);
         } catch (\ValueError $error) {
             throw new InvalidArgumentException("$method: {$error->getMessage()}", 0, $error);
-        } finally {
-            if ($previousTimeout !== false) {
-                ini_set('coatcheck.timeout_ms', $previousTimeout);
-            }
         }
     }
 
@@ -84,8 +73,7 @@ final class ExtensionTransport implements TransportInterface
 
     private function getCoroutineTransport(): StreamTransport
     {
-        $options = $this->timeoutMs === null ? [] : ['timeout' => $this->timeoutMs / 1000];
-        return self::$coroutineTransports["$this->socket?$this->timeoutMs"] ??= new StreamTransport(new ConnectOptions($this->socket, $options));
+        return self::$coroutineTransports[$this->socket] ??= new StreamTransport(new ConnectOptions($this->socket));
     }
 
     private static function configuredSocket(): string

@@ -166,6 +166,9 @@ final class RequestBatch
      */
     public function shouldRetryUnavailable(): bool
     {
+        if ($this->options->failsFast) {
+            return false;
+        }
         foreach ($this->responses as $response) {
             if (!$response instanceof UnavailableException) {
                 return false;

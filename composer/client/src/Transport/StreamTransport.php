@@ -30,8 +30,9 @@ final class StreamTransport implements TransportInterface
 
     public function __construct(private readonly ConnectOptions $options)
     {
-        // A command may run for days, so there a connection closes with its client.
-        $this->pool = Process::isCli()
+        // A command may run for days, so there a connection closes with its client. A client that
+        // fails fast must not inherit the way in which another one connects.
+        $this->pool = Process::isCli() || $options->failsFast
             ? new ConnectionPool($options)
             : self::$sharedPools[$options->socket] ??= new ConnectionPool($options);
     }
@@ -63,6 +64,16 @@ final class StreamTransport implements TransportInterface
     public function socket(): string
     {
         return $this->options->socket;
+    }
+
+    /**
+     * Releases the bound locks without waiting for the daemon.
+     *
+     * @internal
+     */
+    public function close(): void
+    {
+        $this->pool->close();
     }
 
     /**

@@ -174,7 +174,7 @@ final class CoatcheckSessionHandler implements ManagedSessionHandlerInterface, E
             $this->request->usesMergeMode() => SessionOptions::MERGE,
             default => null,
         });
-        if ($session->lacksLock()) {
+        if ($session->shouldLogLockTimeout()) {
             $this->logLockTimeout($session, $session->isReadonly() ? 'in read-only mode' : 'without the lock');
         }
         if ($isReadOnly) {
@@ -360,8 +360,7 @@ final class CoatcheckSessionHandler implements ManagedSessionHandlerInterface, E
             $this->recreateSession($id, $data);
         } catch (RefusedException $e) {
             $this->isStale[$id] = $e->getReason() === Reason::DESTROYED;
-            $this->reportRejectedWrite($id, $e);
-            return false;
+            return $this->handleRejectedWrite($id, $e);
         }
         $this->destroyedIds->clear();
         $this->expectsNewId = false;
@@ -445,8 +444,7 @@ final class CoatcheckSessionHandler implements ManagedSessionHandlerInterface, E
                 $this->isStale[$session->id] = true;
             }
             if ($e->getReason() === Reason::FULL || !$this->payload->equalsExceptBookkeeping($data, $session->data())) {
-                $this->reportRejectedWrite($session->id, $e);
-                return false;
+                return $this->handleRejectedWrite($session->id, $e);
             }
         } finally {
             $lock?->release();
@@ -481,14 +479,15 @@ final class CoatcheckSessionHandler implements ManagedSessionHandlerInterface, E
         }
         $lock = $this->createSession($session->id);
         try {
-            $isLocked = $lock->open()->isLocked;
+            $lock->open();
+            $shouldLogTimeout = $lock->shouldLogLockTimeout();
         } catch (BusyException) {
-            $isLocked = false; // the request has done its work, so failing would only lose the result
+            $shouldLogTimeout = true; // the request has done its work, so failing would only lose the result
         } catch (\Throwable $e) {
             $lock->release(); // it may have been granted
             throw $e;
         }
-        if (!$isLocked) {
+        if ($shouldLogTimeout) {
             $this->logLockTimeout($lock, 'without the lock');
         }
         return $lock;
@@ -506,8 +505,7 @@ final class CoatcheckSessionHandler implements ManagedSessionHandlerInterface, E
         $isNewId = $this->expectsNewId;
         // Several stores can share the handler, so the new ID might be another store's.
         if ($this->history->rejectsUnknownIds() && (!$isNewId || $this->client->sessionExists($id, $this->options->prefix))) {
-            $this->reportRejectedWrite($id, SessionHistory::createRejection());
-            return false;
+            return $this->handleRejectedWrite($id, SessionHistory::createRejection());
         }
         $session = $this->createSession($id);
         $locking = $this->request->usesMergeMode() ? SessionOptions::MERGE : $this->options->locking;
@@ -517,8 +515,7 @@ final class CoatcheckSessionHandler implements ManagedSessionHandlerInterface, E
             if ($e->getReason() !== Reason::DESTROYED) {
                 throw $e;
             }
-            $this->reportRejectedWrite($id, $e); // not a new ID, but one that this process has forgotten
-            return false;
+            return $this->handleRejectedWrite($id, $e); // not a new ID, but one that this process has forgotten
         }
         $this->expectsNewId = false;
         if ($isNewId && $this->request->isAbsent()) {
@@ -574,13 +571,18 @@ final class CoatcheckSessionHandler implements ManagedSessionHandlerInterface, E
         ]);
     }
 
-    private function reportRejectedWrite(string $id, RefusedException $e): void
+    /** @return bool the result of write() */
+    private function handleRejectedWrite(string $id, RefusedException $e): bool
     {
+        if ($this->options->stage?->toleratesRejection($e->getReason())) {
+            return true;
+        }
         $this->lastError = ManagedSession::errorCode($e);
         $this->log->error('coatcheck: Failed to write session: ' . $e->getMessage(), [
             'session' => SessionHandle::of($id),
             'reason' => $e->getReason(),
         ]);
+        return false;
     }
 
     private function createSession(string $id): ManagedSession

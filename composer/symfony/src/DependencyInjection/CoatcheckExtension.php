@@ -96,7 +96,7 @@ final class CoatcheckExtension extends Extension
             self::addSessions($container, $config['session']['prefix']);
         }
         if ($config['migration']['stage'] !== null) {
-            self::addMigration($container, $config['dsn'], $config['migration']);
+            self::addMigration($container, $config['migration']);
         }
         if ($config['cache']['bucket'] === null) {
             $adapters = ['cache.adapter.coatcheck', 'cache.adapter.coatcheck_tag_aware'];
@@ -139,16 +139,15 @@ final class CoatcheckExtension extends Extension
         $container->setAlias(SessionRegistry::class, 'coatcheck.session_registry');
     }
 
-    /** @param array{stage: mixed, timeout_ms: mixed} $config */
-    private static function addMigration(ContainerBuilder $container, mixed $dsn, array $config): void
+    /** @param array{stage: mixed} $config */
+    private static function addMigration(ContainerBuilder $container, array $config): void
     {
         $isKnownAtCompileTime = $container->resolveEnvPlaceholders($config['stage']) === $config['stage'];
         if ($isKnownAtCompileTime) {
             Stage::parseOptional($config['stage']); // a typo fails the deployment instead of its requests
         }
-        $client = (new Definition(Client::class, [$config['stage'], $dsn, $config['timeout_ms']]))
-            ->setFactory([DualWriteSessionHandler::class, 'createClient']);
-        $container->getDefinition('coatcheck.session_handler')->replaceArgument(0, $client);
+        $stage = (new Definition(Stage::class, [$config['stage']]))->setFactory([Stage::class, 'parseOptional']);
+        $container->getDefinition('coatcheck.session_handler')->addArgument($stage);
         // As the innermost decorator, it stores the same bytes as either handler would on its own.
         $container->register('coatcheck.migration_handler', \SessionHandlerInterface::class)
             ->setDecoratedService('session.handler', null, PHP_INT_MAX)

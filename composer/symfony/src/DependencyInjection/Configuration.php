@@ -95,11 +95,8 @@ final class Configuration implements ConfigurationInterface
         $section = self::createSection('migration');
         // Scalar nodes would reject an optional environment variable, as in %env(default::STAGE)%.
         $section->children()->variableNode('stage')
-            ->info('Writes sessions both to framework.session.handler_id and to coatcheck. shadow: read the old store; '
-                . 'live: read coatcheck.')
-            ->defaultNull();
-        $section->children()->variableNode('timeout_ms')
-            ->info("The session handler's response timeout while a stage is set. Use 250 in shadow, and the default in live.")
+            ->info('Writes sessions both to framework.session.handler_id and to coatcheck. trial: read the old store, '
+                . 'and give up on coatcheck after 250 ms; shadow: read the old store; live: read coatcheck.')
             ->defaultNull();
         return $section;
     }

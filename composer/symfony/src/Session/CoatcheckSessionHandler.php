@@ -8,6 +8,7 @@ use Coatcheck\Client\ClientInterface;
 use Coatcheck\Client\ExceptionFactory;
 use Coatcheck\Client\ManagedSession;
 use Coatcheck\Client\ManagedSessionHandlerInterface;
+use Coatcheck\Client\Migration\Stage;
 use Coatcheck\Client\Process;
 use Coatcheck\Client\Reason;
 use Coatcheck\Client\RequestContext;
@@ -41,6 +42,7 @@ final class CoatcheckSessionHandler extends AbstractSessionHandler implements Ma
     /** The key of the attribute bag in $_SESSION. */
     private const ATTRIBUTES = '_sf2_attributes';
 
+    private readonly ClientInterface $client;
     private readonly SessionOptions $options;
     private readonly SessionHistory $history;
 
@@ -68,14 +70,16 @@ final class CoatcheckSessionHandler extends AbstractSessionHandler implements Ma
      *     - merge_keys and label_key are relative to the session's attributes
      *     - firewall_contexts lists the firewall contexts whose user labels the session if there is
      *       no label_key, in order of precedence
+     * @param Stage|null $stage set by the bundle during a migration
      *
      * @throws InvalidArgumentException if an option is missing or invalid
      */
     public function __construct(
-        private readonly ClientInterface $client,
+        ClientInterface $client,
         array $options,
         private readonly ?LoggerInterface $logger = null,
         private readonly ?RequestStack $requests = null,
+        ?Stage $stage = null,
     ) {
         if (!isset($options['prefix'])) {
             throw new InvalidArgumentException('the option prefix is required; set it to a name that is unique to '
@@ -86,7 +90,8 @@ final class CoatcheckSessionHandler extends AbstractSessionHandler implements Ma
         $this->labelKey = (string) ($options['label_key'] ?? '');
         $options['label_key'] = self::ATTRIBUTES . '.' . ($this->labelKey ?: StoredToken::ATTRIBUTE_PREFIX . '*');
         $options['merge_keys'] = self::qualifyMergeKeys($options['merge_keys'] ?? []);
-        $this->options = new SessionOptions($options);
+        $this->client = $stage?->adaptClient($client) ?? $client;
+        $this->options = new SessionOptions($options, stage: $stage);
         $this->history = new SessionHistory($this->options);
     }
 
@@ -274,7 +279,7 @@ final class CoatcheckSessionHandler extends AbstractSessionHandler implements Ma
             $this->session = $isOutsideRequest ? $this->recallSession($id) : $this->createSession($id);
         }
         $opened = $isOutsideRequest ? $this->readWithoutLock($this->session) : $this->session->open($this->selectLockingMode());
-        if ($this->session->lacksLock()) {
+        if ($this->session->shouldLogLockTimeout()) {
             $this->logLockTimeout($id, $opened);
         }
         $this->lastError = null;
@@ -405,7 +410,8 @@ final class CoatcheckSessionHandler extends AbstractSessionHandler implements Ma
 
     private function handleRejectedWrite(ManagedSession $session, string $data, RefusedException $e): bool
     {
-        if ($session->opened() !== null && self::isBookkeeping($session, $data)) {
+        $isBookkeeping = $session->opened() !== null && self::isBookkeeping($session, $data);
+        if ($isBookkeeping || $this->options->stage?->toleratesRejection($e->getReason())) {
             return true;
         }
         $this->lastError = ManagedSession::errorCode($e);

@@ -4,7 +4,6 @@ declare(strict_types=1);
 
 namespace Coatcheck\Symfony\Session;
 
-use Coatcheck\Client\Client;
 use Coatcheck\Client\Migration\DualWriteHandler;
 use Coatcheck\Client\Migration\Stage;
 use Coatcheck\InvalidArgumentException;
@@ -21,16 +20,6 @@ final class DualWriteSessionHandler extends AbstractSessionHandler
 {
     private function __construct(private readonly DualWriteHandler $handler)
     {
-    }
-
-    /**
-     * Returns the session handler's client, which has the migration's timeout only while a stage is set.
-     *
-     * @throws InvalidArgumentException if an argument is invalid
-     */
-    public static function createClient(mixed $stage, ?string $dsn, mixed $timeoutMs): Client
-    {
-        return Client::connectForSessions($dsn, Stage::parseOptional($stage) === null ? null : $timeoutMs);
     }
 
     /**

@@ -72,7 +72,7 @@ final class CoatcheckBundleTest extends TestCase
     public function testMigrationIsValidatedAndShownInStatus(): void
     {
         $typo = Thrown::by(fn () => $this->boot(['migration' => ['stage' => 'dual']]), \InvalidArgumentException::class);
-        self::assertStringContainsString('valid stages are shadow and live', $typo->getMessage());
+        self::assertStringContainsString('valid stages are trial, shadow and live', $typo->getMessage());
 
         $container = $this->boot(['migration' => ['stage' => 'shadow']]);
         $status = new CommandTester((new Application($this->kernel))->find('coatcheck:status'));
@@ -364,7 +364,7 @@ final class CoatcheckBundleTest extends TestCase
                 'prefix' => null, 'ttl' => null, 'locking' => null, 'lock_lease' => null, 'lock_wait' => null,
                 'lock_failure' => null, 'label_key' => null, 'merge_keys' => [], 'firewall_contexts' => null,
             ],
-            'migration' => ['stage' => null, 'timeout_ms' => null],
+            'migration' => ['stage' => null],
         ];
         $processor = new Processor();
 

@@ -251,15 +251,15 @@ final class ApplicationTest extends TestCase
     public function testMigrationSetsNoCookieOnAnonymousPage(): void
     {
         $this->migrateFromFiles();
-        foreach (['', 'shadow', 'live'] as $this->stage) {
+        foreach (['', 'trial', 'shadow', 'live'] as $this->stage) {
             self::assertStringNotContainsString('Set-Cookie', $this->request('laptop', '/public/set'), $this->stage);
         }
         self::assertStringNotContainsString('coatcheck', file_get_contents(self::$directory . '/log'));
     }
 
-    public function testMigrationTimeoutIsIgnoredWithoutStage(): void
+    public function testHandlerIsNotWrappedWithoutStage(): void
     {
-        $this->config['coatcheck']['migration'] = ['stage' => '%env(default::STAGE)%', 'timeout_ms' => 'invalid'];
+        $this->config['coatcheck']['migration'] = ['stage' => '%env(default::STAGE)%'];
         $this->logIn('laptop', 'alice');
         self::assertStringContainsString('alice', $this->readStoredData('laptop'));
     }

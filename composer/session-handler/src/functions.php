@@ -18,6 +18,7 @@ if (!\function_exists(__NAMESPACE__ . '\\register')) {
      * @param array<string, mixed> $options see the package's README
      *
      * @throws InvalidArgumentException if an option is invalid
+     * @throws \LogicException if the pool enforces another handler
      */
     function register(array $options = []): Handler
     {
@@ -30,7 +31,12 @@ if (!\function_exists(__NAMESPACE__ . '\\register')) {
         }
         $handler = new Handler($options);
         // A shutdown function would write the session before destructors have changed it.
-        \session_set_save_handler($handler, false);
+        $isAccepted = \session_set_save_handler($handler, false);
+        // PHP warns if it rejects the handler, as it does after output, but not if it ignores it.
+        if ($isAccepted && \ini_get('session.save_handler') !== 'user') {
+            throw new \LogicException('coatcheck: PHP has ignored the session handler; '
+                . 'set session.save_handler with php_value, not php_admin_value');
+        }
         return $handler;
     }
 

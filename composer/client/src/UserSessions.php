@@ -37,9 +37,10 @@ final class UserSessions
 
     /**
      * Returns the sessions with a label of a site that has session.save_handler = coatcheck. It uses
-     * the socket and the namespace that session_start() would; the session need not be started.
+     * the socket and the namespace that session_start() would; the session need not be started. Under
+     * coatcheck_migration, it covers only coatcheck, and not the old store.
      *
-     * @throws \ValueError if the label is empty, or session.save_path is invalid
+     * @throws \ValueError if the label is empty, or the session settings are invalid
      * @throws \Error if the extension is not the session save handler
      */
     public static function fromExtension(string $label): self

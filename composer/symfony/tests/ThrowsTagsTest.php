@@ -17,7 +17,7 @@ final class ThrowsTagsTest extends TestCase
         'CoatcheckSessionHandler' => ['open', 'lastError', 'close', 'gc', 'findSession'],
         'Configuration' => ['getConfigTreeBuilder'],
         'DsnServiceFactory' => ['chooseLockConnection', 'isCoatcheckDsn', 'splitDsn'],
-        'DualWriteSessionHandler' => ['validateId'],
+        'DualWriteSessionHandler' => ['unwrap', 'validateId'],
         'FrameworkPass' => ['process'],
         'LockName' => ['of'],
         'LocksCommand' => ['__construct'],

@@ -39,11 +39,12 @@ readonly COMMON_PACKAGES="autoconf gcc libc6-dev make strace composer phpunit
     php-cache-integration-tests php-psr-simple-cache php-laravel-framework php-mockery $SYMFONY_PACKAGES
     wordpress php mini-httpd php-cgi"
 readonly PHP_PACKAGES='php-dev php-mbstring php-redis php-xml redis-server'
+readonly DOCTRINE_PACKAGES='php-doctrine-orm php-sqlite3 php-symfony-doctrine-bridge'
 readonly ZTS_BUILD_PACKAGES='libxml2-dev pkgconf xz-utils zlib1g-dev'
 
 declare -rA PACKAGES=(
     [bookworm]="$COMMON_PACKAGES $(echo php-symfony-polyfill-{intl-grapheme,intl-normalizer,mbstring})"
-    [trixie]="$COMMON_PACKAGES $PHP_PACKAGES $ZTS_BUILD_PACKAGES"
+    [trixie]="$COMMON_PACKAGES $PHP_PACKAGES $DOCTRINE_PACKAGES $ZTS_BUILD_PACKAGES"
     [sid]="$COMMON_PACKAGES $PHP_PACKAGES"
     [experimental]="$SYMFONY_PACKAGES php-mockery $(echo php8.{5,6}-{cgi,cli,dev,mbstring,xml})"
 )

@@ -24,6 +24,7 @@ use Coatcheck\Symfony\Session\SessionRegistry;
 use Symfony\Component\Cache\Adapter\AbstractAdapter;
 use Symfony\Component\Console\Command\Command;
 use Symfony\Component\DependencyInjection\Argument\AbstractArgument;
+use Symfony\Component\DependencyInjection\Argument\ServiceClosureArgument;
 use Symfony\Component\DependencyInjection\ContainerBuilder;
 use Symfony\Component\DependencyInjection\ContainerInterface;
 use Symfony\Component\DependencyInjection\Definition;
@@ -152,7 +153,11 @@ final class CoatcheckExtension extends Extension
         $container->register('coatcheck.migration_handler', \SessionHandlerInterface::class)
             ->setDecoratedService('session.handler', null, PHP_INT_MAX)
             ->setFactory([DualWriteSessionHandler::class, 'wrap'])
-            ->setArguments([$config['stage'], new Reference('.inner'), new Reference('coatcheck.session_handler')]);
+            ->setArguments([
+                $config['stage'],
+                new Reference('.inner'),
+                new ServiceClosureArgument(new Reference('coatcheck.session_handler')),
+            ]);
     }
 
     /**

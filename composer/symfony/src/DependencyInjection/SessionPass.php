@@ -5,6 +5,7 @@ declare(strict_types=1);
 namespace Coatcheck\Symfony\DependencyInjection;
 
 use Coatcheck\Symfony\DsnServiceFactory;
+use Coatcheck\Symfony\Session\DualWriteSessionHandler;
 use Symfony\Component\DependencyInjection\ChildDefinition;
 use Symfony\Component\DependencyInjection\Compiler\CompilerPassInterface;
 use Symfony\Component\DependencyInjection\ContainerBuilder;
@@ -22,6 +23,8 @@ final class SessionPass implements CompilerPassInterface
     private const MISSING_PREFIX = 'Sessions in coatcheck require "coatcheck.session.prefix". Set it to a name that is '
         . 'unique to this application and the same in every release, such as "shop".';
 
+    private const DOCTRINE_LISTENER = 'doctrine.orm.listeners.pdo_session_handler_schema_listener';
+
     public function process(ContainerBuilder $container): void
     {
         if (!$container->hasDefinition('coatcheck.session_handler')) {
@@ -31,6 +34,7 @@ final class SessionPass implements CompilerPassInterface
         $options = $container->getParameter('coatcheck.session.options');
         $options['firewall_contexts'] ??= self::findFirewallContexts($container);
         $container->setParameter('coatcheck.session.options', $options);
+        self::preserveSessionTable($container);
 
         $registry = $container->getDefinition('coatcheck.session_registry');
         // During a migration, handler_id names the old store.
@@ -57,6 +61,18 @@ final class SessionPass implements CompilerPassInterface
                 $definition->addError(self::MISSING_PREFIX);
             }
         }
+    }
+
+    /** Doctrine's schema diff drops the table unless its listener sees the PdoSessionHandler itself. */
+    private static function preserveSessionTable(ContainerBuilder $container): void
+    {
+        if (!$container->hasDefinition('coatcheck.migration_handler') || !$container->hasDefinition(self::DOCTRINE_LISTENER)) {
+            return;
+        }
+        $listener = $container->getDefinition(self::DOCTRINE_LISTENER);
+        $oldHandler = (new Definition(\SessionHandlerInterface::class, [$listener->getArgument(0)]))
+            ->setFactory([DualWriteSessionHandler::class, 'unwrap']);
+        $listener->replaceArgument(0, $oldHandler);
     }
 
     /** @return list<string> the contexts of the stateful firewalls, in the order of their configuration */

@@ -73,6 +73,7 @@ final class CoatcheckSessionHandler extends AbstractSessionHandler implements Ma
      * @param Stage|null $stage set by the bundle during a migration
      *
      * @throws InvalidArgumentException if an option is missing or invalid
+     * @throws \LogicException if PHP would ignore the handler
      */
     public function __construct(
         ClientInterface $client,
@@ -84,6 +85,10 @@ final class CoatcheckSessionHandler extends AbstractSessionHandler implements Ma
         if (!isset($options['prefix'])) {
             throw new InvalidArgumentException('the option prefix is required; set it to a name that is unique to '
                 . 'this application and the same in every release, such as "shop"');
+        }
+        if (self::isSaveHandlerEnforced()) {
+            throw new \LogicException('coatcheck: PHP would ignore the session handler; '
+                . 'set session.save_handler with php_value, not php_admin_value');
         }
         $this->firewallContexts = (array) ($options['firewall_contexts'] ?? []);
         unset($options['firewall_contexts']);
@@ -269,6 +274,15 @@ final class CoatcheckSessionHandler extends AbstractSessionHandler implements Ma
             $this->session = null;
         }
         return true;
+    }
+
+    /** Symfony registers the handler later, and PHP then reports success even under php_admin_value. */
+    private static function isSaveHandlerEnforced(): bool
+    {
+        $current = (string) ini_get('session.save_handler');
+        $wouldFailAnyway = $current === 'user' || headers_sent() || session_status() !== PHP_SESSION_NONE;
+        // This changes nothing. ini_get_all() would sort all of PHP's settings in every request.
+        return !$wouldFailAnyway && function_exists('ini_set') && ini_set('session.save_handler', $current) === false;
     }
 
     private function openSession(#[\SensitiveParameter] string $id): SessionOpenResult

@@ -6,6 +6,7 @@ namespace Coatcheck\Symfony\Session;
 
 use Coatcheck\Client\Migration\DualWriteHandler;
 use Coatcheck\Client\Migration\Stage;
+use Coatcheck\Client\SessionParams;
 use Coatcheck\InvalidArgumentException;
 use Symfony\Component\HttpFoundation\Session\Storage\Handler\AbstractSessionHandler;
 use Symfony\Component\HttpFoundation\Session\Storage\Handler\StrictSessionHandler;
@@ -18,31 +19,46 @@ use Symfony\Component\HttpFoundation\Session\Storage\Handler\StrictSessionHandle
  */
 final class DualWriteSessionHandler extends AbstractSessionHandler
 {
-    private function __construct(private readonly DualWriteHandler $handler)
-    {
+    /** A file name has at most 255 bytes, and begins with "sess_". */
+    private const MAX_FILE_ID_BYTES = 250;
+
+    private function __construct(
+        private readonly DualWriteHandler $handler,
+        private readonly \SessionHandlerInterface $old,
+        private readonly bool $isOldStoreFiles,
+    ) {
     }
 
     /**
      * Returns the old handler itself if the stage, which may be an environment variable, is empty.
      *
+     * @param \Closure(): CoatcheckSessionHandler $createCoatcheck may throw, so it is called only if there is a stage
+     *
      * @throws InvalidArgumentException if the stage is unknown, or the old handler cannot be wrapped
      */
-    public static function wrap(mixed $stage, \SessionHandlerInterface $old, CoatcheckSessionHandler $coatcheck): \SessionHandlerInterface
+    public static function wrap(mixed $stage, \SessionHandlerInterface $old, \Closure $createCoatcheck): \SessionHandlerInterface
     {
         $stage = Stage::parseOptional($stage);
         if ($stage === null) {
             return $old;
         }
-        /** @psalm-suppress InternalMethod nothing else reveals the wrapped handler */
-        if (ini_get('session.save_handler') === 'coatcheck' && $old instanceof StrictSessionHandler && $old->isWrapper()) {
+        $builtInHandler = self::findBuiltInHandler($old);
+        if ($builtInHandler === 'coatcheck') {
             throw DualWriteHandler::createSelfMigrationError();
         }
-        if (self::isSaveHandlerLocked()) {
-            throw new InvalidArgumentException('PHP would ignore the session handler of the migration; '
-                . 'set session.save_handler with php_value, not php_admin_value');
+        if ($builtInHandler === 'coatcheck_migration') {
+            throw new InvalidArgumentException('cannot migrate sessions twice: session.save_handler is coatcheck_migration, '
+                . 'and coatcheck.migration.stage is set too; restore the old session.save_handler, or remove the stage');
         }
         // The namespace is the bundle's prefix, whatever the save path is.
-        return new self(new DualWriteHandler($stage, $old, $coatcheck, isSavePathAddress: true));
+        $handler = new DualWriteHandler($stage, $old, $createCoatcheck(), isSavePathAddress: true);
+        return new self($handler, $old, isOldStoreFiles: $builtInHandler === 'files');
+    }
+
+    /** Returns the handler that a service would get without the migration. */
+    public static function unwrap(\SessionHandlerInterface $handler): \SessionHandlerInterface
+    {
+        return $handler instanceof self ? $handler->old : $handler;
     }
 
     /** @throws \Exception if the primary's handler does */
@@ -53,6 +69,11 @@ final class DualWriteSessionHandler extends AbstractSessionHandler
 
     public function validateId(#[\SensitiveParameter] $sessionId): bool
     {
+        // Symfony replaces such a cookie itself, but only if it can see that the handler is files.
+        $isFileName = SessionParams::isValidId($sessionId) && strlen($sessionId) <= self::MAX_FILE_ID_BYTES;
+        if ($this->isOldStoreFiles && !$isFileName) {
+            return false;
+        }
         return $this->handler->validateId($sessionId);
     }
 
@@ -103,9 +124,11 @@ final class DualWriteSessionHandler extends AbstractSessionHandler
         return $this->handler->destroy($sessionId);
     }
 
-    /** Symfony registers the handler later, and does not check the result. */
-    private static function isSaveHandlerLocked(): bool
+    /** Returns the name of the built-in handler that $handler delegates to, if any. */
+    private static function findBuiltInHandler(\SessionHandlerInterface $handler): ?string
     {
-        return function_exists('ini_get_all') && (ini_get_all('session')['session.save_handler']['access'] & INI_USER) === 0;
+        /** @psalm-suppress InternalMethod nothing else reveals the wrapped handler */
+        $isWrapper = $handler instanceof \SessionHandler || ($handler instanceof StrictSessionHandler && $handler->isWrapper());
+        return $isWrapper ? strtolower((string) ini_get('session.save_handler')) : null;
     }
 }

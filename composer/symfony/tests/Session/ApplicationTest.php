@@ -4,6 +4,7 @@ declare(strict_types=1);
 
 namespace Coatcheck\Symfony\Tests\Session;
 
+use Coatcheck\Client\Migration\Stage;
 use Coatcheck\Client\Tests\Support\CgiRequest;
 use Coatcheck\Client\Tests\Support\Daemon;
 use Coatcheck\Client\Tests\Support\Ini;
@@ -248,6 +249,31 @@ final class ApplicationTest extends TestCase
         self::assertStringEndsWith('[1]', $this->request('phone', '/public/endOthers', ['user' => 'alice']));
     }
 
+    public function testMigrationFromFilesReplacesMalformedCookie(): void
+    {
+        TestEnvironment::skipInQuickTier();
+        $this->migrateFromFiles();
+        foreach (['', ...array_column(Stage::cases(), 'value')] as $this->stage) {
+            $this->assertMalformedCookiesAreReplaced();
+        }
+    }
+
+    public function testMigrationRejectsHandlersOfExtension(): void
+    {
+        TestEnvironment::skipInQuickTier();
+        $this->migrateFromFilesInExtension();
+        $this->logIn('laptop', 'alice');
+        self::assertSame('alice', $this->whoami('laptop'));
+
+        $this->stage = 'shadow';
+        $errors = ['coatcheck_migration' => 'cannot migrate sessions twice', 'coatcheck' => 'from coatcheck to itself'];
+        foreach ($errors as $handler => $error) {
+            $this->ini['session.save_handler'] = $handler;
+            self::assertStringContainsString('Status: 500', $this->startRequest('laptop', '/shop/whoami')->wait());
+            self::assertStringContainsString($error, file_get_contents(self::$directory . '/log'));
+        }
+    }
+
     public function testMigrationSetsNoCookieOnAnonymousPage(): void
     {
         $this->migrateFromFiles();
@@ -270,6 +296,29 @@ final class ApplicationTest extends TestCase
         $this->config['session'] = [
             'handler_id' => 'session.handler.native_file', 'save_path' => self::$directory, 'metadata_update_threshold' => 3600,
         ];
+    }
+
+    private function migrateFromFilesInExtension(): void
+    {
+        $this->migrateFromFiles();
+        $this->config['session'] = ['handler_id' => null];
+        $this->ini = Ini::extension(Daemon::sharedSocket()) + [
+            'session.save_handler' => 'coatcheck_migration',
+            'session.save_path' => self::$directory,
+            'coatcheck.migration_handler' => 'files',
+            'coatcheck.migration_stage' => 'shadow',
+        ];
+    }
+
+    private function assertMalformedCookiesAreReplaced(): void
+    {
+        $tooLongForFileName = str_repeat('a', 251);
+        foreach (['not_a.session!', 'short', $tooLongForFileName, str_repeat('a', 300)] as $id) {
+            $this->cookies['laptop'] = $id;
+            $this->request('laptop', '/public/set', ['set' => ['cart' => '1']]);
+            self::assertNotSame($id, $this->cookies['laptop']);
+        }
+        self::assertStringNotContainsString('coatcheck', file_get_contents(self::$directory . '/log'));
     }
 
     private static function createRegistry(): SessionRegistry

@@ -160,7 +160,7 @@ final class CoatcheckSessionHandlerTest extends SessionHandlerContract
             }
         };
         $coatcheck = $this->createHandler();
-        $handler = DualWriteSessionHandler::wrap('shadow', $old, $coatcheck);
+        $handler = DualWriteSessionHandler::wrap('shadow', $old, static fn () => $coatcheck);
         $exception = Thrown::by(fn () => $handler->read($this->id), \RuntimeException::class);
         self::assertSame('Failed to read the session from the old store.', $exception->getMessage());
         $coatcheck->close();

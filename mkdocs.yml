@@ -42,6 +42,7 @@ nav:
       - guides/docker.md
       - guides/kubernetes.md
       - guides/migration.md
+      - guides/import.md
   - Connect your application:
       - guides/php.md
       - guides/laravel.md

@@ -74,5 +74,5 @@ example:
   # PHP's UID, or null. It should differ from the daemon's, which may read every session.
   runAsUser: 33
   # Keeps a pod out of service until its agent has reached the cluster, and while the agent hangs. Turn
-  # it off in the shadow stage of a migration, in which the site does not depend on coatcheck.
+  # it off in the trial stage of a migration, in which the site does not depend on coatcheck.
   agentProbes: true

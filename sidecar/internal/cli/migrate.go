@@ -383,7 +383,7 @@ in the source after the last successful pass, as on a host that switched late:
 its user can lose that change or login, and a logout can be undone.
 Switch any remaining host now, then repeat this command with --once on every host.
 That repairs the sessions that nobody has used in coatcheck yet. For the others,
-see "If the switch fails" in /usr/share/doc/coatcheck/guides/migration.md`
+see "If the switch fails" in /usr/share/doc/coatcheck/guides/import.md`
 
 func (i *importer) newCutover(job *migrate.Import) (*migrate.Cutover, error) {
 	hostName, err := os.Hostname()
@@ -419,7 +419,7 @@ func (i *importer) printSettings(out io.Writer, prefix string) {
 		socket = "env[COATCHECK_DSN] = %q"
 		lines = []string{"env[SESSION_DRIVER] = coatcheck", fmt.Sprintf("env[COATCHECK_SESSION_PREFIX] = %q", prefix)}
 	case migrate.Symfony:
-		place = "config/packages; deploy them as in /usr/share/doc/coatcheck/guides/migration.md"
+		place = "config/packages; deploy them as in /usr/share/doc/coatcheck/guides/import.md"
 		socket = "    dsn: %q"
 		lines = []string{
 			"framework:", "    session:", "        handler_id: coatcheck.session_handler",

@@ -26,46 +26,82 @@ type stage string
 
 const (
 	stageBefore stage = "before"
+	stageTrial  stage = "trial"
 	stageShadow stage = "shadow"
 	stageLive   stage = "live"
 	stageAfter  stage = "after"
 )
 
+// stagedSettings are the guide's settings for its first and last step.
+type stagedSettings struct{ trial, final string }
+
+func (c stagedSettings) format(s stage) string {
+	switch s {
+	case stageBefore:
+		return ""
+	case stageAfter:
+		return c.final
+	default:
+		return strings.Replace(c.trial, string(stageTrial), string(s), 1)
+	}
+}
+
 // dualWritesGuide holds the code blocks of the guide.
 type dualWritesGuide struct {
-	install, deleteSessions               string
-	prependPool, finalPool, memcachedPool string
-	script, dotEnv, yaml                  map[stage]string
+	deleteSessions               string
+	directoryPool, memcachedPool string
+	pool, script, dotEnv, yaml   stagedSettings
 }
 
 func readDualWritesGuide(t *testing.T) dualWritesGuide {
-	const heading = "## Dual writes"
-	sh := harness.ReadCodeBlocks(t, migrationGuide, heading, "sh", 2)
-	php := harness.ReadCodeBlocks(t, migrationGuide, heading, "php", 2)
-	ini := harness.ReadCodeBlocks(t, migrationGuide, heading, "ini", 6)
-	yaml := harness.ReadCodeBlocks(t, migrationGuide, heading, "yaml", 3)
-	return dualWritesGuide{
-		install: sh[0], deleteSessions: sh[1],
-		prependPool: ini[0], finalPool: ini[3], memcachedPool: ini[5],
-		script: map[stage]string{stageShadow: php[0], stageLive: php[1]},
-		dotEnv: map[stage]string{stageShadow: ini[1], stageLive: ini[2], stageAfter: ini[4]},
-		yaml:   map[stage]string{stageShadow: yaml[0], stageLive: yaml[1], stageAfter: yaml[2]},
+	read := func(language string, count int) []string {
+		return harness.ReadCodeBlocks(t, "migration.md", "## Dual writes", language, count)
 	}
+	php, ini, yaml := read("php", 2), read("ini", 6), read("yaml", 2)
+	return dualWritesGuide{
+		deleteSessions: read("sh", 1)[0],
+		directoryPool:  ini[1],
+		memcachedPool:  ini[5],
+		pool:           stagedSettings{trial: ini[0], final: ini[3]},
+		script:         stagedSettings{trial: php[0], final: php[1]},
+		dotEnv:         stagedSettings{trial: ini[2], final: ini[4]},
+		yaml:           stagedSettings{trial: yaml[0], final: yaml[1]},
+	}
+}
+
+// formatPool returns the pool's lines for a site on a built-in handler.
+func (g dualWritesGuide) formatPool(store string, s stage) string {
+	lines := strings.Replace(g.pool.format(s), "redis", store, 1)
+	if store == "files" {
+		return regexp.MustCompile(`.*save_path.*\n`).ReplaceAllString(lines, "")
+	}
+	return lines
 }
 
 // sessionSource is an application and the store that it is leaving.
 type sessionSource struct {
-	app   application
-	store string // files, redis, memcached or psql
-	locks bool   // whether that store locks sessions
+	app         application
+	store       string // files, redis, rediscluster, memcached or psql
+	locks       bool   // whether that store locks sessions
+	ownHandler  bool   // plain PHP registers php/RedisHandler.php
+	adminValues bool   // the pool uses php_admin_value
 }
 
 func (s sessionSource) String() string {
+	name := fmt.Sprintf("%s/%s", s.app, s.store)
 	if s.locks {
-		return fmt.Sprintf("%s/%s+lock", s.app, s.store)
+		name += "+lock"
 	}
-	return fmt.Sprintf("%s/%s", s.app, s.store)
+	if s.ownHandler {
+		name += "+own-handler"
+	}
+	if s.adminValues {
+		name += "+admin"
+	}
+	return name
 }
+
+func (s sessionSource) usesBuiltInHandler() bool { return s.app.isPlainPHP() && !s.ownHandler }
 
 // rollingHost is a web host whose deploys let running requests finish on the previous release.
 type rollingHost struct {
@@ -82,7 +118,8 @@ func (h *rollingHost) RoundTrip(r *http.Request) (*http.Response, error) {
 	return http.DefaultTransport.RoundTrip(r)
 }
 
-// migratingSite is a deployment that follows the guide. Its last host has the extension.
+// migratingSite is a deployment that follows the guide. Where the extension is optional, only its
+// last host has it.
 type migratingSite struct {
 	*deployment
 	t       *testing.T
@@ -97,8 +134,7 @@ type migratingSite struct {
 	ini  []string
 	conf []string
 
-	// shadowTimeoutMillis replaces the guide's 250. Beside live hosts, the guide requires the default.
-	shadowTimeoutMillis string
+	redisNodes []string // the sockets of a Redis Cluster
 }
 
 // startMigratingSite starts a host for each daemon, on the old store.
@@ -107,13 +143,15 @@ func startMigratingSite(t *testing.T, source sessionSource, daemons ...*harness.
 	cfg := deploymentConfig{app: source.app, handler: packageHandler, unlocked: source.app == laravel, writesOldStore: true}
 	m := &migratingSite{
 		deployment: &deployment{deploymentConfig: cfg},
-		t:          t, source: source, guide: readDualWritesGuide(t), dir: harness.NewDir(t), shadowTimeoutMillis: "5000",
+		t:          t, source: source, guide: readDualWritesGuide(t), dir: harness.NewDir(t),
 	}
 	if source.app.isPlainPHP() {
 		m.startNativeStore()
-		m.extractPackages()
 	} else {
 		m.env = startOldStore(t, string(source.app), source.store).env
+	}
+	if source.ownHandler {
+		m.extractPackages()
 	}
 	if source.app == laravel {
 		m.env["SHOP_LOCKING"] = "default"
@@ -140,17 +178,23 @@ func (m *migratingSite) startNativeStore() {
 	case "redis":
 		m.env["REDIS_SOCKET"] = harness.StartRedis(m.t, "--unixsocketperm", "777")
 		path = "unix://" + m.env["REDIS_SOCKET"]
+	case "rediscluster":
+		var seed string
+		seed, m.redisNodes = harness.StartRedisCluster(m.t)
+		path = "seed[]=" + seed
 	case "memcached":
 		path = filepath.Join(m.dir, "memcached.sock")
 		server := exec.Command(check.RequireProgram(m.t, "memcached"), "-s", path, "-a", "0777", "-u", "root")
 		harness.StartProcess(m.t, path+".log", server).AwaitSocket(m.t, path)
 	}
 	m.ini = []string{
-		"session.save_handler=" + m.source.store, fmt.Sprintf("session.save_path=%q", path),
 		fmt.Sprint("session.use_strict_mode=", m.app == strictPHP),
 		fmt.Sprint("redis.session.locking_enabled=", m.source.locks), "redis.session.lock_retries=-1",
 		"memcached.sess_lock_wait_min=10", "memcached.sess_lock_wait_max=10", "memcached.sess_lock_retries=2000",
 		"display_errors=On", "html_errors=Off", "output_buffering=On", // a warning makes the response invalid
+	}
+	if m.source.usesBuiltInHandler() {
+		m.ini = append(m.ini, "session.save_handler="+m.source.store, fmt.Sprintf("session.save_path=%q", path))
 	}
 }
 
@@ -161,7 +205,8 @@ func (m *migratingSite) extractPackages() {
 		writeArchive(m.t, filepath.Join(m.dir, "coatcheck-"+name+"-0.zip"), filepath.Join(harness.Root, "composer", name))
 	}
 	paths := strings.NewReplacer("/path/to/coatcheck/dist", m.dir, "/opt/coatcheck", m.dir)
-	runShell(m.t, m.dir, paths.Replace(m.guide.install))
+	commands := harness.ReadCodeBlocks(m.t, "php.md", "## Installation without Composer", "sh", 1)[0]
+	runShell(m.t, m.dir, paths.Replace(commands))
 }
 
 func writeArchive(t *testing.T, path, dir string) {
@@ -190,7 +235,7 @@ func (m *migratingSite) deploy(h *rollingHost, s stage) {
 
 func (m *migratingSite) startRelease(h *rollingHost, s stage) *site {
 	cfg := siteConfig{
-		app: string(m.app), workers: maxOverlap, extension: h == m.rolling[len(m.rolling)-1],
+		app: string(m.app), workers: maxOverlap, extension: m.source.usesBuiltInHandler() || h == m.rolling[len(m.rolling)-1],
 		env: maps.Clone(m.env), conf: slices.Clone(m.conf),
 		ini: append([]string{"coatcheck.socket=" + h.daemon.Socket(), "opcache.file_update_protection=0"}, m.ini...),
 	}
@@ -198,17 +243,19 @@ func (m *migratingSite) startRelease(h *rollingHost, s stage) *site {
 		cfg.app = "php"
 	}
 	dir := installApp(m.t, cfg.app)
-	script := filepath.Join(dir, "shop.php")
-	adapt := strings.NewReplacer("/opt/coatcheck/shop.php", script, "/opt/coatcheck", m.dir, "250", m.shadowTimeoutMillis).Replace
 	switch {
 	case m.app == laravel:
-		writeFile(m.t, filepath.Join(dir, ".env"), "SESSION_DRIVER="+m.env["SHOP_SESSIONS"]+"\n"+adapt(m.guide.dotEnv[s]))
+		writeFile(m.t, filepath.Join(dir, ".env"), "SESSION_DRIVER="+m.env["SHOP_SESSIONS"]+"\n"+m.guide.dotEnv.format(s))
 	case m.app == symfony:
-		writeFile(m.t, filepath.Join(dir, "coatcheck.yaml"), adapt(m.guide.yaml[s]))
-	case s != stageBefore:
-		code, poolLines := m.describePlainRelease(s, cfg.extension)
-		writeFile(m.t, script, adapt(code))
-		cfg.conf = append(cfg.conf, adapt(poolLines))
+		writeFile(m.t, filepath.Join(dir, "coatcheck.yaml"), m.guide.yaml.format(s))
+	case m.source.ownHandler:
+		cfg.env["SHOP_BOOTSTRAP"] = filepath.Join(dir, "bootstrap.php")
+		registration := cmp.Or(m.guide.script.format(s), "session_set_save_handler($handler);")
+		writeFile(m.t, cfg.env["SHOP_BOOTSTRAP"], fmt.Sprintf(ownHandlerBootstrap, m.dir, registration))
+	case m.source.adminValues:
+		cfg.conf = append(cfg.conf, strings.ReplaceAll(m.guide.formatPool(m.source.store, s), "php_value", "php_admin_value"))
+	default:
+		cfg.conf = append(cfg.conf, m.guide.formatPool(m.source.store, s))
 	}
 	release := &site{Daemon: h.daemon, t: m.t, config: cfg, app: dir}
 	release.startPool(harness.NewDir(m.t))
@@ -216,18 +263,11 @@ func (m *migratingSite) startRelease(h *rollingHost, s stage) *site {
 	return release
 }
 
-func (m *migratingSite) describePlainRelease(s stage, hasExtension bool) (script, poolLines string) {
-	pathLine := regexp.MustCompile(`.*save_path.*\n`).FindString(m.guide.finalPool)
-	switch {
-	case s != stageAfter:
-		return m.guide.script[s], m.guide.prependPool
-	case !hasExtension:
-		return strings.Replace(m.guide.script[stageLive], "migrate('live', ", "register(", 1), m.guide.prependPool + pathLine
-	case m.source.store == "files":
-		return "", strings.Replace(m.guide.finalPool, pathLine, "", 1)
-	}
-	return "", m.guide.finalPool
-}
+const ownHandlerBootstrap = `<?php
+require '%s/session-handler/autoload.php';
+require __DIR__ . '/RedisHandler.php';
+$handler = new Outcomes\RedisHandler();
+%s`
 
 // deleteOldSessions takes the first step of the way back.
 func (m *migratingSite) deleteOldSessions() {
@@ -239,6 +279,11 @@ func (m *migratingSite) deleteOldSessions() {
 		}
 	case "files":
 		m.runDeletion("files")
+	case "rediscluster":
+		for _, socket := range m.redisNodes {
+			m.env["REDIS_SOCKET"] = socket
+			m.runDeletion("phpredis on Redis Cluster, on each primary")
+		}
 	case "psql":
 		m.runDeletion("a database")
 	case "redis":

@@ -15,13 +15,19 @@ import (
 )
 
 var (
-	unlockedPhpredis = sessionSource{app: plainPHP, store: "redis"}
-	laravelOnRedis   = sessionSource{app: laravel, store: "redis"}
-	symfonyOnRedis   = sessionSource{app: symfony, store: "redis"}
+	unlockedPhpredis  = sessionSource{app: plainPHP, store: "redis"}
+	ownHandlerOnRedis = sessionSource{app: plainPHP, store: "redis", ownHandler: true}
+	laravelOnRedis    = sessionSource{app: laravel, store: "redis"}
+	symfonyOnRedis    = sessionSource{app: symfony, store: "redis"}
+
+	// redisSources has each way of configuring dual writes once.
+	redisSources = []sessionSource{unlockedPhpredis, ownHandlerOnRedis, laravelOnRedis, symfonyOnRedis}
 
 	sessionSources = []sessionSource{
 		unlockedPhpredis,
-		{app: strictPHP, store: "redis", locks: true},
+		ownHandlerOnRedis,
+		{app: plainPHP, store: "rediscluster"},
+		{app: strictPHP, store: "redis", locks: true, adminValues: true},
 		{app: strictPHP, store: "memcached", locks: true},
 		{app: strictPHP, store: "files", locks: true},
 		laravelOnRedis,
@@ -100,11 +106,14 @@ func (m *migratingSite) startWriters(count int) (stop func()) {
 // checkOverlap sends a request beside a slow one, and requires what the old store alone guarantees.
 func (m *migratingSite) checkOverlap(firstHost int) {
 	slowAction, fastAction, want := "poll", "add ink", "alice [book ink]"
-	hasCommonLock := m.source.locks || m.app != laravel && !m.hasHostIn(stageBefore)
+	sharesCoatcheckLock := m.app != laravel && !m.hasHostIn(stageBefore)
+	fastHost := m.rolling[(firstHost+1)%len(m.rolling)]
+	mayBlock := m.source.locks || sharesCoatcheckLock && fastHost.stage != stageTrial
+	isSerialized := m.source.locks || sharesCoatcheckLock && !m.hasHostIn(stageTrial)
 	switch {
-	case hasCommonLock:
+	case isSerialized:
 		slowAction, want = "add pen", "alice [book pen ink]"
-	case m.app == laravel: // its drivers store the session of the request that ends last
+	case m.app == laravel, m.source.store == "rediscluster": // these store the session of the request that ends last
 		slowAction, fastAction = fastAction, slowAction
 	}
 	v := m.logIn()
@@ -117,7 +126,7 @@ func (m *migratingSite) checkOverlap(firstHost int) {
 			m.t.Error(err)
 		}
 	})
-	if !hasCommonLock {
+	if !mayBlock {
 		fast.Wait()
 	}
 	slow.finish()
@@ -161,6 +170,7 @@ func goThereAndBack(t *testing.T, m *migratingSite) {
 		}
 	}
 
+	rollOut(stageTrial)
 	rollOut(stageShadow)
 	if len(m.findMessages("was missing from coatcheck")) == 0 {
 		t.Error("the sessions that predate the migration were not logged")
@@ -181,7 +191,8 @@ func goThereAndBack(t *testing.T, m *migratingSite) {
 	rollOut(stageBefore)
 	m.expectEverywhere(loggedIn, idle)
 	m.expectEverywhere(noSession, thief, thiefOfLastStage)
-	if failures := m.findMessages("failed to"); len(failures) > 0 {
+	// On a busy machine, trial rightly gives up on a healthy daemon.
+	if failures := m.findMessages(`(shadow|live)\): failed to`); len(failures) > 0 {
 		t.Errorf("healthy stores were reported as failing: %q", failures)
 	}
 }
@@ -197,7 +208,7 @@ func TestDualWrites_EveryStoreGoesThereAndBack(t *testing.T) {
 
 // Overlapping requests must end as on one of the two stores alone, whichever stage serves each.
 func TestDualWrites_OutcomesMatchControls(t *testing.T) {
-	sources := []sessionSource{unlockedPhpredis, {app: strictPHP, store: "files", locks: true}, laravelOnRedis, symfonyOnRedis}
+	sources := append([]sessionSource{{app: strictPHP, store: "files", locks: true}}, redisSources...)
 	forEachSource(t, sources, func(t *testing.T, m *migratingSite) {
 		for _, stages := range [][]stage{{stageShadow, stageLive}, {stageLive, stageShadow}} {
 			for i, h := range m.rolling {
@@ -215,7 +226,7 @@ func TestDualWrites_OutcomesMatchControls(t *testing.T) {
 func TestDualWrites_SkippedStepsLoseData(t *testing.T) {
 	check.Slow(t)
 	t.Parallel()
-	for _, source := range []sessionSource{unlockedPhpredis, laravelOnRedis, symfonyOnRedis} {
+	for _, source := range redisSources {
 		t.Run(source.String(), func(t *testing.T) {
 			m := startTwoPools(t, source)
 			t.Log("skipping shadow logs users out")
@@ -240,20 +251,19 @@ func TestDualWrites_SkippedStepsLoseData(t *testing.T) {
 	}
 }
 
-// This is why the guide removes the timeout before the first host goes live.
-func TestDualWrites_StallBesideLiveHostLosesWriteOnlyWithTimeout(t *testing.T) {
+// This is why shadow comes between trial and live, in both directions.
+func TestDualWrites_StallBesideLiveHostLosesWriteOnlyInTrial(t *testing.T) {
 	check.Slow(t)
 	t.Parallel()
-	for timeoutMillis, want := range map[string]string{"250": loggedIn, "5000": "alice [book pen]"} {
+	for s, want := range map[stage]string{stageTrial: loggedIn, stageShadow: "alice [book pen]"} {
 		m := startTwoPools(t, unlockedPhpredis)
-		m.shadowTimeoutMillis = timeoutMillis
 		m.deployEverywhere(stageLive)
 		v := m.logIn()
-		m.deploy(m.rolling[0], stageShadow)
+		m.deploy(m.rolling[0], s)
 
 		daemon := m.rolling[0].daemon
 		daemon.Pause(t)
-		if timeoutMillis != "250" {
+		if s == stageShadow {
 			time.AfterFunc(time.Second, daemon.Resume)
 		}
 		v.expect("add pen", "alice [book pen]")
@@ -266,23 +276,27 @@ func TestDualWrites_SurviveFaults(t *testing.T) {
 	check.Slow(t)
 	harness.SkipAgentRun(t, harness.OwnCluster)
 	t.Parallel()
-	for _, source := range []sessionSource{unlockedPhpredis, laravelOnRedis, symfonyOnRedis} {
+	for _, source := range redisSources {
 		t.Run(source.String(), func(t *testing.T) {
 			cluster := harness.StartCluster(t, "")
 			agents := startTwoAgents(cluster)
 			m := startMigratingSite(t, source, agents...)
-			m.shadowTimeoutMillis = "250"
 			for _, s := range []stage{stageLive, stageShadow} {
 				m.deployEverywhere(s)
 				m.failOverUnderTraffic(cluster)
 			}
 
+			m.deployEverywhere(stageTrial)
+			m.requireTrialGivesUpOnElection(cluster)
+			m.requireTrialGivesUpOnKilledAgents()
+			v := m.logIn()
 			for _, agent := range agents {
 				agent.Pause(t)
 			}
+			m.requirePromptFirstPages("a hung agent", v)
 			m.requirePromptPages("a hung agent")
 			if len(m.findMessages("no response within 250 ms")) == 0 {
-				t.Error("the extension did not use the handler's timeout")
+				t.Error("the trial's timeout was not logged")
 			}
 			for _, agent := range agents {
 				agent.Resume()
@@ -310,11 +324,56 @@ func (m *migratingSite) failOverUnderTraffic(cluster *harness.Cluster) {
 	cluster.Servers[0].Start()
 }
 
+// requireTrialGivesUpOnElection stops all servers but one, so that the election lasts for the whole check.
+// Only the first pages count, because an agent soon learns that there is no quorum, and fails fast by itself.
+func (m *migratingSite) requireTrialGivesUpOnElection(cluster *harness.Cluster) {
+	v := m.logIn()
+	for _, server := range cluster.Servers[1:] {
+		server.Kill()
+	}
+	m.requirePromptFirstPages("an election", v)
+	for _, server := range cluster.Servers[1:] {
+		server.Start()
+	}
+	cluster.AwaitBalance()
+}
+
+// In the other stages, the first pages would wait 4 s for the agent to restart.
+func (m *migratingSite) requireTrialGivesUpOnKilledAgents() {
+	v := m.logIn()
+	for range maxOverlap { // connects every worker
+		m.expectEverywhere(loggedIn, v)
+	}
+	for _, h := range m.rolling {
+		h.daemon.Kill()
+	}
+	m.requirePromptFirstPages("a killed agent", v)
+	for _, h := range m.rolling {
+		h.daemon.Start()
+	}
+}
+
+// maxTrialPage leaves room for a busy machine, but not for the waits of the other stages.
+const maxTrialPage = 2 * time.Second
+
+func (m *migratingSite) requirePromptFirstPages(fault string, v *visitor) {
+	for i := range m.hosts {
+		v.sent = i
+		start := time.Now()
+		v.expect("rotate", loggedIn) // opens the session twice
+		elapsed := time.Since(start)
+		m.t.Logf("the first page of host %d with %s took %v", i, fault, elapsed)
+		if elapsed > maxTrialPage {
+			m.t.Errorf("host %d did not give up on %s within %v", i, fault, maxTrialPage)
+		}
+	}
+}
+
 // requirePromptPages checks that each host serves pages well within the default timeout of 5 s.
 func (m *migratingSite) requirePromptPages(fault string) {
 	v := m.logIn()
 	for i := range m.hosts {
-		harness.RequireFasterThan(m.t, fmt.Sprintf("a page of host %d with %s", i, fault), 2*time.Second, func() {
+		harness.RequireFasterThan(m.t, fmt.Sprintf("a page of host %d with %s", i, fault), maxTrialPage, func() {
 			v.sent = i
 			v.expect("poll", loggedIn)
 		})
@@ -325,7 +384,7 @@ func (m *migratingSite) requirePromptPages(fault string) {
 func TestDualWrites_RejectHandlerThatPHPIgnores(t *testing.T) {
 	check.Slow(t)
 	t.Parallel()
-	for _, source := range []sessionSource{unlockedPhpredis, symfonyOnRedis} {
+	for _, source := range []sessionSource{ownHandlerOnRedis, symfonyOnRedis} {
 		m := startMigratingSite(t, source, harness.StartDaemon(t, harness.SocketGroupSetting()))
 		m.conf = []string{"php_admin_value[session.save_handler] = redis"}
 		m.deployEverywhere(stageShadow)
@@ -343,7 +402,7 @@ func TestDualWrites_WorkersKeepVisitorsApart(t *testing.T) {
 	for _, source := range []sessionSource{{app: laravel, store: "psql"}, symfonyOnRedis} {
 		t.Run(source.String(), func(t *testing.T) {
 			m := startMigratingSite(t, source, harness.StartDaemon(t, harness.SocketGroupSetting()))
-			for _, s := range []stage{stageShadow, stageLive} {
+			for _, s := range []stage{stageTrial, stageShadow, stageLive} {
 				m.hosts[0] = startWorkerHost(m.startRelease(m.rolling[0], s))
 				for _, run := range []script{alternateVisitors, followWithStranger("poll"), followWithStranger("rotate-keep")} {
 					run(newVisitor(t, m.deployment, "alice"), inOrder)
@@ -361,17 +420,17 @@ func TestDualWrites_WorkersKeepVisitorsApart(t *testing.T) {
 }
 
 // TestDualWrites_ShadowCost is a benchmark, which runs if BENCH_SHADOW is set. It alternates between
-// the old store alone and shadow, with a page that changes its session.
+// the old store alone, trial and shadow, with a page that changes its session.
 func TestDualWrites_ShadowCost(t *testing.T) {
 	if os.Getenv("BENCH_SHADOW") == "" {
 		t.Skip("set BENCH_SHADOW=1 to run the benchmark")
 	}
 	const pages = 300
-	for _, source := range []sessionSource{unlockedPhpredis, laravelOnRedis, symfonyOnRedis} {
+	for _, source := range redisSources {
 		m := startTwoPools(t, source)
 		for i, h := range m.rolling {
 			latencies := map[stage][]time.Duration{}
-			visitors := map[stage]*visitor{stageBefore: m.logIn(), stageShadow: m.logIn()}
+			visitors := map[stage]*visitor{stageBefore: m.logIn(), stageTrial: m.logIn(), stageShadow: m.logIn()}
 			for range pages {
 				for s, v := range visitors {
 					m.deploy(h, s)
@@ -383,8 +442,8 @@ func TestDualWrites_ShadowCost(t *testing.T) {
 			}
 			median := func(s stage) time.Duration { return slices.Sorted(slices.Values(latencies[s]))[pages/2] }
 			before, shadow := median(stageBefore), median(stageShadow)
-			t.Logf("%s, extension %t: %v before, %v in shadow, ratio %.2f",
-				source, h.releases[stageShadow].config.extension, before, shadow, shadow.Seconds()/before.Seconds())
+			t.Logf("%s, extension %t: %v before, %v in trial, %v in shadow, ratio %.2f",
+				source, h.releases[stageShadow].config.extension, before, median(stageTrial), shadow, shadow.Seconds()/before.Seconds())
 		}
 	}
 }

@@ -12,7 +12,64 @@ import (
 	"github.com/coatcheck/coatcheck/tools/dev/check"
 )
 
-const removalHeading = "## Removing Redis"
+const (
+	removalHeading   = "## Removing Redis"
+	migrationHeading = "## Migrating from Redis or Memcached"
+)
+
+// One Redis database has the old cache, the old sessions and the queue.
+func TestLaravelGuide_FlushesKeepSessionsAndJobs(t *testing.T) {
+	check.Slow(t)
+	t.Parallel()
+	flushes := harness.ReadCodeBlocks(t, "laravel.md", migrationHeading, "sh", 2)
+	for cachePrefix, keyPrefix := range map[string]string{"shop": "shop:", "": ""} {
+		app, _ := installQueueApp(t, "laravel")
+		runShell(t, app, "echo CACHE_PREFIX="+cachePrefix+" >>.env; php artisan shop:order first")
+		flushRedis := strings.NewReplacer("KEY_PREFIX", keyPrefix, "redis-cli", "redis-cli -s var/redis.sock").Replace(flushes[1])
+		checkFlush(t, app, "php artisan shop:refill coatcheck", flushes[0], "session")
+		checkFlush(t, app, "php artisan shop:refill redis", flushes[0], "session cache")
+		checkFlush(t, app, "php artisan shop:refill redis", flushRedis, "session")
+		runShell(t, app, "php artisan queue:work --stop-when-empty --sleep=0")
+		wantShipped(t, app, "first")
+
+		t.Log("the command that the guide warns of deletes the session and the job")
+		runShell(t, app, "php artisan shop:order lost")
+		checkFlush(t, app, "php artisan shop:refill redis", "php artisan cache:clear redis", "")
+		runShell(t, app, "php artisan queue:work --stop-when-empty --sleep=0")
+		wantShipped(t, app, "first")
+	}
+}
+
+func TestSymfonyGuide_FlushesKeepSessionsAndMessages(t *testing.T) {
+	check.Slow(t)
+	t.Parallel()
+	flush := harness.ReadCodeBlocks(t, "symfony.md", migrationHeading, "sh", 1)[0]
+	for _, adapter := range []string{"coatcheck", "coatcheck_tag_aware", "redis", "redis_tag_aware"} {
+		t.Run(adapter, func(t *testing.T) {
+			app, _ := installQueueApp(t, "symfony")
+			writeFile(t, filepath.Join(app, "config/packages/pools.yaml"),
+				"framework: {cache: {app: cache.adapter."+adapter+", default_redis_provider: app.redis}}")
+			runShell(t, app, "php bin/console shop:order first")
+			checkFlush(t, app, "php bin/console shop:refill coatcheck", flush, "session")
+			checkFlush(t, app, "php bin/console shop:refill redis", flush, "session")
+			runShell(t, app, "php bin/console messenger:consume async --limit=1 --time-limit=60")
+			wantShipped(t, app, "first")
+		})
+	}
+}
+
+// checkFlush stores a session and cache entries, and checks which of them a flush leaves.
+func checkFlush(t *testing.T, app, refill, flush, want string) {
+	t.Helper()
+	runShell(t, app, refill)
+	if got := runShell(t, app, refill); got != "session cache" {
+		t.Fatalf("%s stored %q, want a session and cache entries", refill, got)
+	}
+	runShell(t, app, flush)
+	if got := runShell(t, app, refill); got != want {
+		t.Errorf("%s found %q, want %q, after %s", refill, got, want, flush)
+	}
+}
 
 func TestLaravelGuide_RemovingRedisLosesNoJob(t *testing.T) {
 	check.Slow(t)

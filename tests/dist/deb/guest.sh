@@ -104,7 +104,7 @@ test_session_locking() {
 uses_handler() { [[ $(curl -fsS http://127.0.0.1/handler.php) == "$1" ]]; }
 
 # Logs in on Redis. The later tests expect that login to survive.
-test_migration_guide() {
+test_import_guide() {
     printf 'session.save_handler = redis\nsession.save_path = "tcp://127.0.0.1:6379"\n' >"$redis_ini"
     echo 'php_admin_value[session.save_path] = "tcp://127.0.0.1:6379"' >>/etc/php/8.2/fpm/pool.d/www.conf
     systemctl reload php8.2-fpm
@@ -112,26 +112,26 @@ test_migration_guide() {
     request_account login >/dev/null
     assert_equal 'sessions in Redis' "$(redis-cli dbsize)" 1
 
-    run_guide guides/migration.md '## From Redis, step by step' 1
-    run_guide guides/migration.md '## From Redis, step by step' 2
+    run_guide guides/import.md '## From Redis, step by step' 1
+    run_guide guides/import.md '## From Redis, step by step' 2
     assert_equal 'a session that starts after the first pass' "$(increment_counter late)" 1
-    run_guide guides/migration.md '## From Redis, step by step' 3
+    run_guide guides/import.md '## From Redis, step by step' 3
     wait_until uses_handler coatcheck
     assert_logged_in 'after the migration'
     assert_equal 'the session that started after the first pass' "$(increment_counter late)" 2
-    run_guide guides/migration.md '## From Redis, step by step' 4
+    run_guide guides/import.md '## From Redis, step by step' 4
     redis-cli flushall >/dev/null
     assert_logged_in 'without the data in Redis'
-    log 'the migration guide moves a logged-in user from Redis'
+    log 'the import guide moves a logged-in user from Redis'
 }
 
 test_migrating_back() {
     wait_until redis-cli ping
-    run_guide guides/migration.md '## Migrating back' 1
+    run_guide guides/import.md '## Migrating back' 1
     wait_until uses_handler redis
     assert_logged_in 'after migrating back'
     rm "$redis_ini"
-    log 'the migration guide moves the user back to Redis'
+    log 'the import guide moves the user back to Redis'
 }
 
 test_doctor() {
@@ -332,7 +332,7 @@ case $phase in
         list_files >before
         test_getting_started
         test_session_locking
-        test_migration_guide
+        test_import_guide
         test_doctor
         test_crash_loop
         test_reload

@@ -11,8 +11,7 @@ trap clean_up_engine EXIT
 trap 'exit 130' INT TERM
 COATCHECK_DOCKER_TEST=1 select_engine
 build_product_images
-tar -c -C composer client session-handler -C ../tests/dist/kubernetes/site . |
-    docker build "${build_flags[@]}" -t localhost/coatcheck-site:1 -
+docker build "${build_flags[@]}" -t localhost/coatcheck-site:1 tests/dist/kubernetes/site
 tar -ch -C "$(dirname "$(command -v catatonit)")" catatonit |
     docker import --change 'ENTRYPOINT ["/catatonit", "-P"]' - localhost/coatcheck-pause:1
 # An upgrade changes from one tag to the other.

@@ -27,7 +27,7 @@ type site struct {
 func TestPods_FollowGuide(t *testing.T) {
 	s := &site{cluster: startCluster(t)}
 	s.runScenario("install", s.install)
-	s.runScenario("shadow during an outage", s.underTraffic(alwaysAvailable, s.enterShadowDuringOutage))
+	s.runScenario("trial during an outage", s.underTraffic(alwaysAvailable, s.enterTrialDuringOutage))
 	s.runScenario("migration", s.underTraffic(alwaysAvailable, s.completeMigration))
 	s.runScenario("import", s.underTraffic(alwaysAvailable, s.importIdleSessions))
 	s.runScenario("upgrade and rollout", s.underTraffic(alwaysAvailable, s.upgrade))
@@ -52,23 +52,28 @@ func (s *site) renderCommand() string {
 	return strings.TrimSpace(s.readGuide("Add the agent to your application", 1)[0])
 }
 
-// rollOut deploys the manifests that a command prints, with the variables of site/index.php.
-func (s *site) rollOut(renderCommand string, variables ...string) {
+// rollOut deploys the manifests that a command prints, with the settings of a stage of the migration.
+func (s *site) rollOut(renderCommand, stage string) {
 	_, deployment, _ := strings.Cut(s.run(renderCommand), "apiVersion: apps/v1")
 	writeFile(s.t, s.dir+"/deployment.yaml", "apiVersion: apps/v1"+deployment, 0o644)
-	s.run(`kubectl set env --local -f deployment.yaml -c php-fpm -o yaml REDIS="$REDIS" MIGRATION="$MIGRATION" | kubectl apply -f -
-		kubectl rollout status deployment/coatcheck-example`, variables...)
+	s.run(`kubectl set env --local -f deployment.yaml -c php-fpm -o yaml POOL="$POOL" | kubectl apply -f -
+		kubectl rollout status deployment/coatcheck-example`, "POOL="+s.formatPool(stage))
 	s.awaitApplication()
 }
 
-// readStageScripts returns the PHP code of the migration guide.
-func (s *site) readStageScripts() (shadow, live string) {
-	scripts := harness.ReadCodeBlocks(s.t, "migration.md", "## Dual writes", "php", 2)
-	return scripts[0], scripts[1]
-}
-
-func (s *site) rollOutStage(renderCommand, script string) {
-	s.rollOut(renderCommand, "REDIS="+redisAddress, "MIGRATION="+script)
+// formatPool returns the migration guide's lines for the pool.
+func (s *site) formatPool(stage string) string {
+	blocks := harness.ReadCodeBlocks(s.t, "migration.md", "## Dual writes", "ini", 6)
+	trial, final := blocks[0], blocks[3]
+	redisPath := fmt.Sprintf("php_value[session.save_path] = %q\n", redisAddress)
+	switch stage {
+	case "before":
+		return redisPath + "php_value[session.save_handler] = redis"
+	case "after":
+		return final
+	default:
+		return redisPath + strings.Replace(trial, "trial", stage, 1)
+	}
 }
 
 // install starts the servers, and the application on Redis. images.sh has done the guide's first step.
@@ -87,7 +92,7 @@ func (s *site) install() {
 	s.awaitServers()
 
 	s.run(s.renderCommand() + " --set example.pods=0 | kubectl apply -f -")
-	s.rollOut(s.renderCommand(), "REDIS="+redisAddress)
+	s.rollOut(s.renderCommand(), "before")
 	s.serviceIP = s.run("kubectl get service coatcheck-example -o jsonpath='{.spec.clusterIP}'")
 	await(s.t, "the Service has endpoints", func() (bool, string) {
 		conn, err := net.DialTimeout("tcp", s.serviceIP+":9000", time.Second)
@@ -97,11 +102,10 @@ func (s *site) install() {
 	s.idle = newVisitors(s.t, s.serviceIP, 10)
 }
 
-func (s *site) enterShadowDuringOutage() {
+func (s *site) enterTrialDuringOutage() {
 	steps := s.readGuide("Stop all servers", 2)
 	s.run(steps[0])
-	shadow, _ := s.readStageScripts()
-	s.rollOutStage(s.readGuide("Migrate sessions", 3)[0], shadow)
+	s.rollOut(s.readGuide("Migrate sessions", 3)[0], "trial")
 	hung := s.awaitApplication()[0]
 	s.signalAgent(hung, syscall.SIGSTOP)
 	s.requireApplicationStaysReady()
@@ -128,13 +132,9 @@ func (s *site) requireApplicationStaysReady() {
 func (s *site) completeMigration() {
 	steps := s.readGuide("Migrate sessions", 3)
 	s.requireOutput(s.run(steps[1]), "was missing from coatcheck", "shop")
-	_, live := s.readStageScripts()
-	shadowWithoutTimeout := strings.Replace(live, "'live'", "'shadow'", 1)
-	s.rollOutStage(steps[0], shadowWithoutTimeout)
-	for _, script := range []string{live, shadowWithoutTimeout, live} {
-		s.rollOutStage(s.renderCommand(), script)
+	for _, stage := range []string{"shadow", "live", "shadow", "live", "after"} {
+		s.rollOut(s.renderCommand(), stage)
 	}
-	s.rollOut(s.renderCommand())
 }
 
 func (s *site) requireOutput(output string, parts ...string) {
@@ -173,7 +173,7 @@ func (s *site) importIdleSessions() {
 func (s *site) upgrade() {
 	const image = "localhost/coatcheck:2"
 	s.run(s.readGuide("Updates and drains", 1)[0], "IMAGE="+image)
-	s.rollOut(s.renderCommand() + " --set runAsUser=1000680000,fsGroup=1000680000,image=" + image)
+	s.rollOut(s.renderCommand()+" --set runAsUser=1000680000,fsGroup=1000680000,image="+image, "after")
 	if images := s.run("kubectl get pods -o jsonpath='{.items[*].spec..image}'"); strings.Count(images, image) != 5 {
 		s.t.Errorf("not all daemons were upgraded: %s", images)
 	}

@@ -58,6 +58,29 @@ func StartLRURedis(t testing.TB, limit int) string {
 	return socket
 }
 
+// StartRedisCluster starts two primaries, and returns the TCP address of the first and the sockets of both.
+func StartRedisCluster(t testing.TB) (seed string, sockets []string) {
+	t.Helper()
+	const port, slotsPerNode = "7379", 8192
+	network := ReserveSubnet(t) + "."
+	for n := range 2 {
+		host := fmt.Sprint(network, n+1)
+		socket := StartRedis(t, "--cluster-enabled", "yes", "--bind", host, "--port", port, "--cluster-announce-ip", host)
+		node := DialRedis(t, socket)
+		node.Do("CLUSTER", "ADDSLOTSRANGE", fmt.Sprint(n*slotsPerNode), fmt.Sprint((n+1)*slotsPerNode-1))
+		node.Do("CLUSTER", "MEET", network+"1", port)
+		sockets = append(sockets, socket)
+	}
+	for _, socket := range sockets {
+		node := DialRedis(t, socket)
+		Eventually(t, Timeout, "the Redis Cluster has formed", func() (bool, string) {
+			info := node.Do("CLUSTER", "INFO").Text
+			return strings.Contains(info, "cluster_state:ok"), info
+		})
+	}
+	return network + "1:" + port, sockets
+}
+
 // RedisSessionIni is like [Daemon.SessionIni] for phpredis and the server at socket.
 func RedisSessionIni(socket string) []string {
 	return []string{

@@ -60,7 +60,7 @@ func TestExport_RefusesFilesThatPHPCannotOpen(t *testing.T) {
 	c.expect(1, "as root", "export", "--user", "33", "--save-path=", "/var/lib/coatcheck")
 }
 
-// The steps are those of "After an import under the wrong owner" in the migration guide.
+// The steps are those of "After an import under the wrong owner" in the import guide.
 func TestImport_RecoversFromWrongOwner(t *testing.T) {
 	c := newContainer(t, imageUID)
 	c.startDaemon()

@@ -175,32 +175,11 @@ func TestImport_SurvivesFailedPassButReportsFailedFinalPass(t *testing.T) {
 	requireIncompleteCutover(t, host.importer, "line 1: the command failed")
 }
 
-// startRedisCluster starts two primaries, and returns the address of the first.
-func startRedisCluster(t *testing.T) (seed string, nodes []*harness.Redis) {
-	const port, slotsPerNode = "7379", 8192
-	network := fmt.Sprintf("127.191.%d.", os.Getpid()%256)
-	for n := range 2 {
-		host := fmt.Sprint(network, n+1)
-		node := harness.DialRedis(t, harness.StartRedis(t, "--cluster-enabled", "yes", "--bind", host, "--port", port,
-			"--cluster-announce-ip", host))
-		node.Do("CLUSTER", "ADDSLOTSRANGE", fmt.Sprint(n*slotsPerNode), fmt.Sprint((n+1)*slotsPerNode-1))
-		node.Do("CLUSTER", "MEET", network+"1", port)
-		nodes = append(nodes, node)
-	}
-	for _, node := range nodes {
-		harness.Eventually(t, harness.Timeout, "the Redis Cluster has formed", func() (bool, string) {
-			info := node.Do("CLUSTER", "INFO").Text
-			return strings.Contains(info, "cluster_state:ok"), info
-		})
-	}
-	return network + "1:" + port, nodes
-}
-
 func TestImportExport_RedisCluster(t *testing.T) {
 	check.Slow(t)
 	t.Parallel()
 	const sessions, keyPrefix = 20, "PHPREDIS_CLUSTER_SESSION:"
-	seed, nodes := startRedisCluster(t)
+	seed, sockets := harness.StartRedisCluster(t)
 	phpredis := harness.StartPool(t, harness.NewDir(t), harness.PoolConfig{Extensions: true, Workers: 1, Ini: []string{
 		"session.save_handler=rediscluster", `session.save_path="seed[]=` + seed + `"`,
 		"auto_prepend_file=" + harness.Scripts + "/prepend.php",
@@ -223,7 +202,8 @@ func TestImportExport_RedisCluster(t *testing.T) {
 	requireSuccess(t, startCLI(t, d, "export", address), "19 copied")
 	expectCounters(phpredis.Web.URL, 1, 3)
 
-	nodes[0].Do("CLUSTER", "SETSLOT", "0", "MIGRATING", nodes[1].Do("CLUSTER", "MYID").Text)
+	target := harness.DialRedis(t, sockets[1]).Do("CLUSTER", "MYID").Text
+	harness.DialRedis(t, sockets[0]).Do("CLUSTER", "SETSLOT", "0", "MIGRATING", target)
 	requireFailure(t, startCLI(t, d, "import", "--once", address), "resharding")
 }
 

@@ -2,17 +2,10 @@
 
 /**
  * Increments a counter in the session, and prints it once it is saved. With ?hold, it first waits
- * for /tmp/release. REDIS selects the old store, and MIGRATION is the script from the guide.
+ * for /tmp/release.
  */
 
 declare(strict_types=1);
-
-if (getenv('REDIS')) {
-    ini_set('session.save_handler', 'redis');
-    ini_set('session.save_path', getenv('REDIS'));
-}
-ini_set('coatcheck.prefix', 'shop');
-eval('?>' . getenv('MIGRATION'));
 
 set_error_handler(static fn (int $level, string $message) => error_reporting() & $level ? throw new ErrorException($message) : true);
 try {

@@ -14,6 +14,9 @@ if (getenv('SHOP_SESSIONS') === 'composer') {
     require_once dirname(__DIR__, 3) . '/packages/bootstrap.php';
     Coatcheck\Session\register(['socket' => getenv('COATCHECK_SOCKET')]);
 }
+if (getenv('SHOP_BOOTSTRAP')) {
+    require getenv('SHOP_BOOTSTRAP');
+}
 $_SERVER['COATCHECK_ROUTE'] = $_GET['action'];
 session_start(['read_and_close' => $_GET['action'] === 'peek']);
 if ($_GET['action'] === 'export' && is_file(dirname(__DIR__) . '/var/suggestion.php')) {

@@ -2,4 +2,4 @@
 
 declare(strict_types=1);
 
-return ['dsn' => storage_path('coatcheck.sock')];
+return ['dsn' => storage_path('coatcheck.sock'), 'prefix' => 'shop'];

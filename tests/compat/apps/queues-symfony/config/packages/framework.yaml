@@ -7,4 +7,4 @@ framework:
     routing: {stdClass: async}
 coatcheck:
   dsn: '%env(COATCHECK_DSN)%'
-  cache: {bucket: shop}
+  session: {prefix: shop}

@@ -50,7 +50,7 @@ func TestLockFailures_AreReportedWithoutSecrets(t *testing.T) {
 		pid             int
 	}{
 		{"session write rejected", "superseded", a.pid},
-		{"failed to acquire session lock", fmt.Sprint(b.pid), busy.Number("pid")},
+		{"session lock wait timed out", fmt.Sprint(b.pid), busy.Number("pid")},
 	} {
 		lines := regexp.MustCompile(`(?m)^.*"`+tc.message+`".*$`).FindAllString(s.Log(), -1)
 		require(t, len(lines) == 1, "got %d log lines with %q, want 1:\n%s", len(lines), tc.message, s.Log())

@@ -98,6 +98,17 @@ func TestWait_ChargesInputBuffer(t *testing.T) {
 	check.Eventually(t, "all quota is released", func() bool { return quota.Used() == 0 && srv.s.cfg.Tenant.Waiters.Used() == 0 })
 }
 
+func TestLog_OmitsProbesOfSessionLocks(t *testing.T) {
+	srv := startServer(t, nil)
+	srv.connect().mustCall("session.open", "id", "abc", "token", "holder")
+	for waitMillis := range 2 {
+		srv.connect().mustCall("session.open", "id", "abc", "token", "other", "policy", "unlocked", "wait_ms", waitMillis)
+		if isLogged := strings.Contains(srv.log.String(), "session lock wait timed out"); isLogged != (waitMillis > 0) {
+			t.Errorf("after a wait of %d ms, the log is:\n%s", waitMillis, srv.log.String())
+		}
+	}
+}
+
 func TestLog_RateLimitsClientEvents(t *testing.T) {
 	const n = 50
 	srv := startServer(t, nil)
@@ -113,7 +124,7 @@ func TestLog_RateLimitsClientEvents(t *testing.T) {
 		cli.mustCall("server.end_request")
 	}
 	for _, line := range []string{
-		"failed to acquire session lock", "session write rejected", "lock released by force", "released abandoned lock",
+		"session lock wait timed out", "session write rejected", "lock released by force", "released abandoned lock",
 	} {
 		// Each message is logged at most once every ten seconds.
 		if got := strings.Count(srv.log.String(), line); got < 1 || got > 3 {

@@ -95,7 +95,7 @@ func TestNotification_HasNoResponse(t *testing.T) {
 	holder.mustCall("session.open", "id", "abc", "token", "ta")
 	r.send(notification("kv.set", p("key", "k", "value", "v")), notification("kv.get", nil), notification("no.such", nil), notification("server.status", nil),
 		notification("session.open", p("id", "abc", "token", "tb", "wait_ms", 1)), notification("kv.wait", p("key", "k", "version", 0, "timeout_ms", 1)))
-	check.Eventually(t, "the notification's wait times out", func() bool { return strings.Contains(srv.log.String(), "failed to acquire session lock") })
+	check.Eventually(t, "the notification's wait times out", func() bool { return strings.Contains(srv.log.String(), "session lock wait timed out") })
 	r.send(wire.AppendRequest(nil, 9, "kv.get", p("key", "k")))
 	if id, got, err := r.readResponse(); err != nil || id != 9 || formatResult(got) != "v" {
 		t.Errorf("got response %d (%v, %v), want response 9", id, got, err)
@@ -399,7 +399,7 @@ func TestLog_OmitsSecrets(t *testing.T) {
 			t.Errorf("the log leaks %s:\n%s", secret, log)
 		}
 	}
-	for _, want := range []string{"failed to acquire session lock", "holder_route=/a.php", "session write rejected", "reason=destroyed", "lock released by force", handleOf(id)} {
+	for _, want := range []string{"session lock wait timed out", "holder_route=/a.php", "session write rejected", "reason=destroyed", "lock released by force", handleOf(id)} {
 		if !strings.Contains(log, want) {
 			t.Errorf("the log does not contain %q:\n%s", want, log)
 		}

@@ -74,7 +74,9 @@ func sessionOpen(c *conn, req wire.SessionOpenRequest) (wire.SessionOpenResponse
 	client := cmd.Client
 	id := string(req.ID)
 	return acquireOrWait(c, cmd, req.WaitMillis, func(res acquireResult) (wire.SessionOpenResponse, error) {
-		if res.Status == command.Busy {
+		// A migration's trial probes each lock before it waits.
+		isProbe := readIfBusy && res.waited == 0
+		if res.Status == command.Busy && !isProbe {
 			c.logBusy(id, client, res)
 			if !readIfBusy {
 				return wire.SessionOpenResponse{}, busyError(&res)
@@ -115,7 +117,7 @@ func (c *conn) logBusy(id string, client *command.ClientInfo, res acquireResult)
 	if res.blockedBy != "" {
 		attrs = append(attrs, "blocked_by", res.blockedBy)
 	}
-	c.s.net.Log.Warn("failed to acquire session lock", attrs...)
+	c.s.net.Log.Warn("session lock wait timed out", attrs...)
 }
 
 func sessionRelease(c *conn, req wire.SessionLockRequest) (wire.BoolResponse, error) {

@@ -27,7 +27,7 @@ done
 
 # Trace only the child processes that load the extension.
 [ -z "$valgrind" ] ||
-	export VALGRIND_OPTS='--trace-children-skip=*/coatcheck,*/sh,*/strace,*/unshare --trace-children-skip-by-arg=*.sock.php'
+	export VALGRIND_OPTS='--trace-children-skip=*/coatcheck,*/sh,*/strace,*/unshare,*/redis-server --trace-children-skip-by-arg=*.sock.php'
 
 # Timeout for each wait within a test; only failing tests reach it. A test as a whole is killed
 # after five times this value.

@@ -41,7 +41,7 @@ typedef struct {
 	zend_long lock_wait_ms;
 	zend_long lock_failure;    /* a coat_lock_failure */
 	zend_long session_locking; /* a coat_locking */
-	bool is_trial; /* see session/trial.h */
+	bool is_trial;             /* see session/trial.h */
 } coat_settings;
 
 /* Parses and applies a setting. Returns NULL on success, "" if the name is unknown, and

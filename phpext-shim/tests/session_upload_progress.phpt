@@ -16,9 +16,7 @@ $server = new WebServer(
         'session.upload_progress.min_freq' => '0',
     ]
 );
-$part = fn (string $head, string $data) => "--part\r\nContent-Disposition: form-data; $head\r\n\r\n$data\r\n";
-$body = $part('name="PHP_SESSION_UPLOAD_PROGRESS"', 'mine') . $part('name="file"; filename="f.bin"', str_repeat('x', 100000)) . "--part--\r\n";
-echo $server->request('/upload.php', "Cookie: PHPSESSID=uploads\r\nContent-Type: multipart/form-data; boundary=part\r\n", $body), "\n";
+echo $server->upload('/upload.php', 'uploads'), "\n";
 var_dump($daemon->countLocks(), str_starts_with(read_session($daemon->socket, 'uploads'), 'upload_progress_mine|'));
 ?>
 --EXPECT--

@@ -201,13 +201,18 @@ final class Worker
     }
 }
 
-/** Builds the command line for a PHP subprocess. */
+/** Builds the command line for a PHP subprocess. A setting with a list of values is repeated. */
 function php_command(array $ini = []): array
 {
     $ini += ini_for_sessions() + ['display_errors' => '1', 'html_errors' => '0', 'error_log' => '/dev/stdout'];
     $command = [getenv('TEST_PHP_EXECUTABLE'), '-n', '-d', 'extension=' . getenv('COATCHECK_EXTENSION')];
-    foreach ($ini as $name => $value) {
-        array_push($command, '-d', "$name=$value");
+    if (getenv('COATCHECK_TEST_XDEBUG')) {
+        $ini += ['zend_extension' => 'xdebug', 'xdebug.mode' => 'develop,coverage,profile,trace', 'xdebug.start_with_request' => 'yes'];
+    }
+    foreach ($ini as $name => $values) {
+        foreach ((array) $values as $value) {
+            array_push($command, '-d', "$name=$value");
+        }
     }
     return $command;
 }
@@ -240,6 +245,15 @@ final class WebServer
         $method = $body === '' ? 'GET' : 'POST';
         fwrite($stream, "$method $path HTTP/1.0\r\nContent-Length: " . strlen($body) . "\r\n$headers\r\n$body");
         return explode("\r\n\r\n", stream_get_contents($stream), 2)[1] ?? '';
+    }
+
+    /** Uploads 100,000 bytes, whose progress PHP tracks under the name "mine". */
+    public function upload(string $path, string $sessionId): string
+    {
+        $part = fn (string $head, string $data) => "--part\r\nContent-Disposition: form-data; $head\r\n\r\n$data\r\n";
+        $body = $part('name="PHP_SESSION_UPLOAD_PROGRESS"', 'mine')
+            . $part('name="file"; filename="f.bin"', str_repeat('x', 100000)) . "--part--\r\n";
+        return $this->request($path, "Cookie: PHPSESSID=$sessionId\r\nContent-Type: multipart/form-data; boundary=part\r\n", $body);
     }
 }
 

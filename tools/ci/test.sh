@@ -87,6 +87,7 @@ readonly VALGRIND_TESTS=(
     session_save_path session_too_large
     session_reset session_start_after_exception
     session_upload_progress session_write_other_id
+    migration_before_script migration_redis_address migration_redis_dies migration_subclass
 )
 
 # Exit status of a suite that cannot run on this machine.

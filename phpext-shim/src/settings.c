@@ -189,7 +189,8 @@ bool coat_settings_load(coat_settings *settings, const char *save_path, char *er
 		/* The options of a Redis address can contain its password. */
 		snprintf(error, size,
 			"\"%.*s\" is neither a directory nor a socket; use an absolute path or unix:///path?option=value. "
-			"If it is left over from Redis or memcached, remove the setting, and give each site its own coatcheck.prefix",
+			"If it is left over from Redis or memcached, remove the setting, and give each site its own "
+			"coatcheck.prefix",
 			(int)MIN(strcspn(path, "?"), 100), path);
 		return false;
 	}

@@ -11,20 +11,20 @@ if (!is_file(ini_get('extension_dir') . '/redis.so') || !exec('command -v redis-
 require __DIR__ . '/migration.inc';
 $daemon = new Daemon();
 start_redis();
-$code = 'var_dump(start_session("abc"));';
+$code = 'echo json_encode(start_session("abc")), "\n";';
 echo (new Worker($code, ['coatcheck.prefix' => ''] + ini_for_redis('trial')))->wait();
-echo (new Worker('var_dump(coatcheck_session_settings()["prefix"]);', ini_for_redis('trial')))->wait();
+echo (new Worker('echo json_encode(coatcheck_session_settings()["prefix"]), "\n";', ini_for_redis('trial')))->wait();
 echo (new Worker($code, ['session.save_path' => '"tcp://?auth=hunter2"'] + ini_for_redis('live')))->wait(), drain_log();
 echo (new Worker($code, ['coatcheck.socket' => temp_dir() . '/missing.sock'] + ini_for_redis('live')))->wait();
 ?>
 --EXPECTF--
 Warning: session_start(): coatcheck.prefix is required to migrate from redis; set it to a name that only this site uses%a
 Warning: session_start(): Failed to initialize storage module: coatcheck_migration (path: %s?auth=*******&database=1)%a
-bool(false)
-string(4) "shop"
-bool(true)
+false
+"shop"
+true
 coatcheck migration (live): failed to open sessions in the old store: %s?auth=*******')
 
 Warning: session_start(): coatcheck at %s: failed to read session %x: no such socket%a
 Warning: session_start(): Failed to read session data: coatcheck_migration (path: %s?auth=*******&database=1)%a
-bool(false)
+false

@@ -11,7 +11,7 @@ $code = '
     } catch (ValueError) {
         echo "ValueError\n";
     }
-    var_dump(start_session("abc"));';
+    echo json_encode(start_session("abc")), "\n";';
 foreach (['shadow', 'dual', ''] as $stage) {
     echo (new Worker($code, $site->ini($stage)))->wait();
 }
@@ -21,25 +21,25 @@ foreach (['', 'redis', 'user', 'coatcheck', 'coatcheck_migration'] as $handler) 
 ?>
 --EXPECTF--
 the directory
-bool(true)
+true
 ValueError
 session_start(): coatcheck.migration_stage = "dual" is invalid; expected trial, shadow or live
-bool(false)
+false
 ValueError
 session_start(): coatcheck.migration_stage = "" is invalid; expected trial, shadow or live
-bool(false)
+false
 ValueError
 session_start(): coatcheck.migration_handler = "" is invalid; %s: files, redis, rediscluster or memcached
-bool(false)
+false
 ValueError
 session_start(): coatcheck.migration_handler = "redis" is invalid; %s, whose extension must be loaded: %s
-bool(false)
+false
 ValueError
 session_start(): coatcheck.migration_handler = "user" is invalid; %s
-bool(false)
+false
 ValueError
 session_start(): coatcheck.migration_handler = "coatcheck" is invalid; %s
-bool(false)
+false
 ValueError
 session_start(): coatcheck.migration_handler = "coatcheck_migration" is invalid; %s
-bool(false)
+false

@@ -3,7 +3,7 @@
 #
 #   tools/ci/matrix/guest.sh PROGRAMS SUITE...
 #
-# PROGRAMS is the path of PHP's programs, with %s in place of their names. A suite is phpt,
+# PROGRAMS is the path of PHP's programs, with %s in place of their names. A suite is phpt, xdebug,
 # frankenphp or a package under composer/. Exits with status 1 if any suite fails or runs no test,
 # and writes two tab-separated files:
 #
@@ -70,13 +70,14 @@ parse_test_count() {
     printf '%s' "${count:-0}"
 }
 
+# run_phpt SUITE [FILE...]
 run_phpt() {
     local start=$SECONDS log=/tmp/phpt.log result=passed ran
-    printf -- '--- phpt\n'
-    phpext-shim/test.sh 2>&1 | tee "$log" || result=FAILED
+    printf -- '--- %s\n' "$1"
+    phpext-shim/test.sh "${@:2}" 2>&1 | tee "$log" || result=FAILED
     ran=$(($(parse_test_count passed "$log") + $(parse_test_count failed "$log")))
     ((ran > 0)) || result=FAILED
-    append_row results phpt extension "$result" "$ran" "$(parse_test_count skipped "$log")" $((SECONDS - start))
+    append_row results "$1" extension "$result" "$ran" "$(parse_test_count skipped "$log")" $((SECONDS - start))
     [[ $result == passed ]]
 }
 
@@ -94,6 +95,7 @@ run_frankenphp() {
 }
 
 package_suites=${suites/ phpt / }
+package_suites=${package_suites/ xdebug / }
 read -ra packages <<<"${package_suites/ frankenphp / }"
 select_php
 append_row versions "$(php -r 'echo PHP_VERSION;')" "$(print_version php-laravel-framework laravel frankenphp)" \
@@ -106,7 +108,9 @@ phpext-shim/build.sh --enable-coatcheck-werror || {
 }
 
 failed=0
-[[ $suites != *' phpt '* ]] || run_phpt || failed=1
+[[ $suites != *' phpt '* ]] || run_phpt phpt || failed=1
+# Xdebug walks the stack, onto which a migration pushes a frame of its own.
+[[ $suites != *' xdebug '* ]] || COATCHECK_TEST_XDEBUG=1 run_phpt xdebug phpext-shim/tests/migration_*.phpt || failed=1
 ((${#packages[@]} == 0)) || COATCHECK_TEST_RESULTS=$PWD/results tests/compat/packages/run.sh "${packages[@]}" || failed=1
 [[ $suites != *' frankenphp '* ]] || run_frankenphp || failed=1
 exit "$failed"

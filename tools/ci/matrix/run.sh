@@ -14,14 +14,14 @@ set -euo pipefail
 cd "$(dirname "$0")/../../.."
 
 readonly COMMON_SUITES='phpt client session-handler laravel symfony wordpress'
-readonly SUITES="$COMMON_SUITES frankenphp"
+readonly SUITES="$COMMON_SUITES frankenphp xdebug"
 
 # Columns: name, chroot, path of PHP's programs (%s is php, phpize, ...), PHP extensions that are
 # not packaged for that PHP, suites. Every suite runs on every PHP version and with every framework
 # version, but is not repeated for a second build of the same PHP version unless it is cheap.
 readonly ENVIRONMENTS="
 conda-8.1         bookworm      /opt/php-8.1/bin/%s  pcntl,redis,sodium,zlib   $COMMON_SUITES
-trixie            trixie        /usr/bin/%s          -                         $COMMON_SUITES
+trixie            trixie        /usr/bin/%s          -                         $COMMON_SUITES xdebug
 zts               trixie        /opt/php-zts/bin/%s  redis                     phpt client frankenphp
 sid               sid           /usr/bin/%s          -                         phpt laravel symfony wordpress
 conda-8.5         experimental  /opt/php-8.5/bin/%s  redis                     phpt client session-handler
@@ -44,7 +44,7 @@ readonly ZTS_BUILD_PACKAGES='libxml2-dev pkgconf xz-utils zlib1g-dev'
 
 declare -rA PACKAGES=(
     [bookworm]="$COMMON_PACKAGES $(echo php-symfony-polyfill-{intl-grapheme,intl-normalizer,mbstring})"
-    [trixie]="$COMMON_PACKAGES $PHP_PACKAGES $DOCTRINE_PACKAGES $ZTS_BUILD_PACKAGES"
+    [trixie]="$COMMON_PACKAGES $PHP_PACKAGES $DOCTRINE_PACKAGES $ZTS_BUILD_PACKAGES php-xdebug"
     [sid]="$COMMON_PACKAGES $PHP_PACKAGES"
     [experimental]="$SYMFONY_PACKAGES php-mockery $(echo php8.{5,6}-{cgi,cli,dev,mbstring,xml})"
 )
@@ -132,6 +132,7 @@ prepare_chroot() {
     run_in_chroot "$1" "$work" host sh -c \
         'apt-get update && apt-get install -y --no-install-recommends -t "$0" "$@" && apt-get clean' "$1" $packages \
         >"$work/apt.log" 2>&1 || die "apt-get failed in the $1 chroot: $(tail -n 20 "$work/apt.log")"
+    rm -f "$root"/etc/php/*/*/conf.d/*-xdebug.ini # only its own suite loads it
     printf '%s\n' "$packages" >"$root/.packages"
 }
 

@@ -247,27 +247,28 @@ func (b *browser) awaitBlockedOrDone(r *request) (blocked bool) {
 		if len(r.states) > 0 {
 			return true, ""
 		}
-		if b.site.nodes != nil {
-			blocked = b.countExtraWaiters(r.node) > 0
-			return blocked, "no waiter in the daemon"
-		}
-		locks, err := os.ReadFile("/proc/locks")
-		harness.Must(b.t, err)
-		blocked = strings.Contains(string(locks), fmt.Sprintf("-> FLOCK  ADVISORY  WRITE %d ", r.pid))
-		return blocked, string(locks)
+		blocked = b.isBlockedOnFile(r) || b.site.nodes != nil && b.countExtraWaiters(r.node) > 0
+		return blocked, "no waiter in the kernel or the daemon"
 	})
 	return blocked
 }
 
-// countExtraWaiters returns the number of waiters on a node, minus those known to be blocked.
+func (b *browser) isBlockedOnFile(r *request) bool {
+	locks, err := os.ReadFile("/proc/locks")
+	harness.Must(b.t, err)
+	return strings.Contains(string(locks), fmt.Sprintf("-> FLOCK  ADVISORY  WRITE %d ", r.pid))
+}
+
+// countExtraWaiters returns the number of waiters on a node, minus those known to be blocked there.
+// A trial's waiter moves from the node to the file, so the node is checked last.
 func (b *browser) countExtraWaiters(node int) int64 {
-	count := harness.Field(b.t, b.site.nodes[node].MustCall("server.status"), "waiters").(int64)
+	var known int64
 	for _, r := range b.requests {
-		if r.blocked && r.node == node {
-			count--
+		if r.blocked && b.site.nodes[r.node] == b.site.nodes[node] && !b.isBlockedOnFile(r) {
+			known++
 		}
 	}
-	return count
+	return harness.Field(b.t, b.site.nodes[node].MustCall("server.status"), "waiters").(int64) - known
 }
 
 // checkWaiters fails the test if a blocked request has proceeded early.

@@ -200,11 +200,15 @@ func startDeployments(t *testing.T) (reference *deployment, candidates []*deploy
 	return reference, candidates
 }
 
-// TestGeneratedScripts runs COATCHECK_TEST_SEEDS scripts, starting at COATCHECK_TEST_SEED. Odd
-// seeds use strict mode.
 func TestGeneratedScripts(t *testing.T) {
 	t.Parallel()
 	reference, candidates := startDeployments(t)
+	runGeneratedScripts(t, reference, candidates)
+}
+
+// runGeneratedScripts runs COATCHECK_TEST_SEEDS scripts, starting at COATCHECK_TEST_SEED. Odd
+// seeds use strict mode.
+func runGeneratedScripts(t *testing.T, reference *deployment, candidates []*deployment) {
 	first := uintFromEnv(t, "COATCHECK_TEST_SEED", 0)
 	count := uint64(defaultSeedCount)
 	if testing.Short() {

@@ -9,6 +9,7 @@ use Coatcheck\Client\SavePath;
 use Coatcheck\Client\SessionLockState;
 use Coatcheck\Client\SessionParams;
 use Coatcheck\InvalidArgumentException;
+use Coatcheck\RefusedException;
 
 /**
  * Writes sessions to a site's old store and to coatcheck, and serves them from the stage's primary.
@@ -19,12 +20,15 @@ use Coatcheck\InvalidArgumentException;
  *   never do; see StoreGuard.
  * - A store that could not be read is not written, but a logout is still attempted there.
  * - A request that waited while the session was destroyed has coatcheck's temporary copy. It leaves
- *   the old store alone, where it would find no session, or write the destroyed one back.
+ *   the old store alone, where it would find no session, or write the destroyed one back. Only its
+ *   logout goes there too, because the holder may have restarted the session.
  *
  * @internal
  */
 class DualWriteHandler implements \SessionHandlerInterface, \SessionIdInterface, \SessionUpdateTimestampHandlerInterface
 {
+    private const MAX_DESTROY_ATTEMPTS = 3;
+
     private readonly StoreGuard $oldStoreGuard;
     private readonly StoreGuard $coatcheckGuard;
 
@@ -164,12 +168,14 @@ class DualWriteHandler implements \SessionHandlerInterface, \SessionIdInterface,
         $id ??= '';
         $versions = $this->takeVersions($id);
         if ($this->stage !== Stage::Live && $versions?->differ()) {
-            // Waiters get coatcheck's version, and only a session that it has leaves a tombstone.
-            $session = $this->coatcheck->findSession($id);
-            $this->callCoatcheck('write', $id, static fn () => $session?->commit((string) $versions->old, release: false));
+            $this->callCoatcheck('write', $id, fn () => $this->copyBeforeDestroy($versions));
         }
         try {
-            $oldResult = $this->hasTemporaryCopy($id) ? true : $this->callOldStore('destroy', $id, fn () => $this->destroyInOldStore($id));
+            if ($this->hasTemporaryCopy($id)) {
+                // The files handler destroys only what it has read, and others take their lock in the read.
+                $this->callOldStore('read', $id, fn () => $this->old->read($id));
+            }
+            $oldResult = $this->callOldStore('destroy', $id, fn () => $this->destroyInOldStore($id));
         } finally {
             $coatcheckResult = $this->callCoatcheck('destroy', $id, fn () => $this->coatcheck->destroy($id));
         }
@@ -181,6 +187,11 @@ class DualWriteHandler implements \SessionHandlerInterface, \SessionIdInterface,
     {
         $oldResult = $this->callOldStore('expire', '', fn () => $this->old->gc($max_lifetime));
         return $this->selectPrimary($oldResult, 0) === false ? false : (int) $oldResult;
+    }
+
+    public function hasTemporaryCopy(#[\SensitiveParameter] string $id): bool
+    {
+        return ($this->coatcheck->findSession($id)?->opened()?->copy ?? 0) !== 0;
     }
 
     private function openOldStore(): bool
@@ -313,7 +324,8 @@ class DualWriteHandler implements \SessionHandlerInterface, \SessionIdInterface,
     private function touch(\SessionHandlerInterface $store, #[\SensitiveParameter] string $id, #[\SensitiveParameter] string $data): mixed
     {
         if (method_exists($store, 'updateTimestamp')) {
-            return $store->updateTimestamp($id, $data);
+            $result = $store->updateTimestamp($id, $data);
+            return $result !== false || ($store === $this->old && $this->isGoneFromSecondaryOldStore($id));
         }
         if (!self::isBuiltIn($store)) {
             return $store->write($id, $data); // as PHP does
@@ -329,12 +341,33 @@ class DualWriteHandler implements \SessionHandlerInterface, \SessionIdInterface,
         return true;
     }
 
+    /** Waiters get coatcheck's version, and only a session that it has leaves a tombstone. */
+    private function copyBeforeDestroy(StoredVersions $versions): void
+    {
+        try {
+            $this->coatcheck->findSession($versions->id)?->commit((string) $versions->old, release: false);
+        } catch (RefusedException $rejection) {
+            if (!$this->stage->toleratesRejection($rejection->getReason())) {
+                throw $rejection;
+            }
+        }
+    }
+
     private function destroyInOldStore(#[\SensitiveParameter] string $id): bool
     {
-        if ($this->old->destroy($id) !== false) {
-            return true;
+        // A slow request can write a missing session back before the check, which looks like a failure.
+        $maxAttempts = $this->stage === Stage::Live ? self::MAX_DESTROY_ATTEMPTS : 1;
+        for ($attempt = 0; $attempt < $maxAttempts; $attempt++) {
+            if ($this->old->destroy($id) !== false || $this->isGoneFromSecondaryOldStore($id)) {
+                return true;
+            }
         }
-        // Laravel's cache drivers also return false for a missing session, which is not worth logging.
+        return false;
+    }
+
+    /** The frameworks' Redis handlers also return false for a missing session, which is not worth logging. */
+    private function isGoneFromSecondaryOldStore(#[\SensitiveParameter] string $id): bool
+    {
         return $this->stage === Stage::Live && $this->old->read($id) === '';
     }
 
@@ -347,11 +380,6 @@ class DualWriteHandler implements \SessionHandlerInterface, \SessionIdInterface,
         }
         $this->current = null;
         return $versions;
-    }
-
-    private function hasTemporaryCopy(#[\SensitiveParameter] string $id): bool
-    {
-        return ($this->coatcheck->findSession($id)?->opened()?->copy ?? 0) !== 0;
     }
 
     private static function isBuiltIn(\SessionHandlerInterface $store): bool

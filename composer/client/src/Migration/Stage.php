@@ -65,6 +65,7 @@ enum Stage: string
     public function toleratesRejection(string $reason): bool
     {
         return match ($reason) {
+            Reason::DESTROYED => $this !== self::Live, // it would undo a login or logout
             Reason::CONFLICT => $this === self::Trial,
             default => false,
         };

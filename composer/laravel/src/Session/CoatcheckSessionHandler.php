@@ -206,8 +206,11 @@ final class CoatcheckSessionHandler implements ManagedSessionHandlerInterface, E
                 : $session->hasBase() && $session->isOwnedByProcess() && $this->commit($session, $data);
         }
         $session = $this->sessions[$id];
-        if ($session?->opened() === null || !$session->isOwnedByProcess()) {
-            return false; // destroyed, never read successfully, or inherited through fork()
+        if ($session === null) {
+            return $this->options->stage?->toleratesRejection(Reason::DESTROYED) ?? false;
+        }
+        if ($session->opened() === null || !$session->isOwnedByProcess()) {
+            return false; // never read successfully, or inherited through fork()
         }
         $isSaved = $this->commit($session, $data);
         $this->releasePredecessors();

@@ -50,7 +50,7 @@ abstract class DifferentialTestCase extends LaravelTestCase
     }
 
     /** @param array<string, mixed> $overrides */
-    protected function createHost(string $driver, int $number, array $overrides = []): Application
+    protected function createHost(string $driver, int $number, array $overrides = [], ?string $stage = null): Application
     {
         $connection = ['host' => self::redisSocket(), 'port' => 0];
         $app = $this->createApplication([
@@ -58,6 +58,7 @@ abstract class DifferentialTestCase extends LaravelTestCase
             'cache.stores.redis' => ['driver' => 'redis', 'lock_connection' => 'locks'],
             'database.redis' => ['default' => $connection, 'locks' => $connection + ['database' => 1]],
             'coatcheck.dsn' => $number === 0 ? Daemon::sharedSocket() : TestEnvironment::getOtherSocket(),
+            'coatcheck.migration.stage' => $stage,
             'session.driver' => $driver,
             'session.block' => $driver === 'redis' || !$this->locking,
         ]);

@@ -116,7 +116,9 @@ final class DualWriteSessionHandler extends AbstractSessionHandler
 
     protected function doWrite(#[\SensitiveParameter] string $sessionId, string $data): bool
     {
-        return $this->handler->write($sessionId, $data);
+        // Symfony's handlers destroy an empty session, and a waiter's write would not reach the old store.
+        $isLogoutOfWaiter = $data === '' && $this->handler->hasTemporaryCopy($sessionId);
+        return $isLogoutOfWaiter ? $this->handler->destroy($sessionId) : $this->handler->write($sessionId, $data);
     }
 
     protected function doDestroy(#[\SensitiveParameter] string $sessionId): bool

@@ -283,11 +283,80 @@ final class ApplicationTest extends TestCase
         self::assertStringNotContainsString('coatcheck', file_get_contents(self::$directory . '/log'));
     }
 
+    public function testMigrationLogsNoFailureForWriteBesideLogout(): void
+    {
+        TestEnvironment::skipInQuickTier();
+        $this->migrateFromFiles();
+        foreach (['shadow' => '/failed/i', 'live' => '/coatcheck migration/'] as $this->stage => $failure) {
+            $this->logIn($this->stage, 'alice');
+            $barrier = self::$directory . "/write-in-$this->stage";
+            $writer = $this->startPausedRequest($this->stage, $barrier);
+            self::client()->destroySession($this->cookies[$this->stage], prefix: self::PREFIX);
+            touch($barrier);
+            $writer->wait();
+
+            self::assertDoesNotMatchRegularExpression($failure, file_get_contents(self::$directory . '/log'));
+        }
+    }
+
+    public function testMigrationSendsLogoutOfWaiterToOldStore(): void
+    {
+        TestEnvironment::skipInQuickTier();
+        $this->migrateFromFiles();
+        $holder = self::client();
+        foreach (['invalidate', 'clear'] as $logout) {
+            foreach (['shadow', 'live'] as $this->stage) {
+                $this->logIn('laptop', 'alice');
+                $id = $this->cookies['laptop'];
+                $holder->openSession($id, 'token', prefix: self::PREFIX);
+                $waiter = $this->startRequest('laptop', '/public/set', ['then' => $logout]);
+                Daemon::eventually('the request waits', static fn () => $holder->status()['waiters'] === 1);
+                // The file remains, as if the holder had restarted the session.
+                $holder->destroySession($id, 'token', self::PREFIX);
+
+                self::assertStringEndsWith('[]', $waiter->wait());
+                self::assertFileDoesNotExist(self::$directory . "/sess_$id", "$logout in $this->stage");
+            }
+        }
+        self::assertStringNotContainsStringIgnoringCase('failed', file_get_contents(self::$directory . '/log'));
+    }
+
+    public function testMigrationGivesUpOnLockInTrial(): void
+    {
+        TestEnvironment::skipInQuickTier();
+        $this->migrateFromFiles();
+        $this->logIn('laptop', 'alice');
+        $id = $this->cookies['laptop'];
+        $holder = self::client();
+        $opened = $holder->openSession($id, 'token', prefix: self::PREFIX);
+        $this->stage = 'trial';
+
+        $writer = $this->startPausedRequest('laptop', self::$directory . '/conflict');
+        $holder->commitSession($id, $opened->fencingToken, 'other', 60, 'token', prefix: self::PREFIX);
+        touch(self::$directory . '/conflict');
+        $writer->wait();
+
+        self::assertStringContainsString('cart', file_get_contents(self::$directory . "/sess_$id"));
+        $log = file_get_contents(self::$directory . '/log');
+        self::assertStringContainsString('coatcheck migration (trial): route set would block', $log);
+        self::assertStringNotContainsStringIgnoringCase('failed', $log);
+    }
+
     public function testHandlerIsNotWrappedWithoutStage(): void
     {
         $this->config['coatcheck']['migration'] = ['stage' => '%env(default::STAGE)%'];
         $this->logIn('laptop', 'alice');
         self::assertStringContainsString('alice', $this->readStoredData('laptop'));
+    }
+
+    /** Starts a request that has read its session, and changes it once the barrier file exists. */
+    private function startPausedRequest(string $browser, string $barrier): CgiRequest
+    {
+        (new Filesystem())->remove(self::$directory . '/started');
+        $request = $this->startRequest($browser, '/public/set', ['until' => $barrier, 'set' => ['cart' => 1]]);
+        Daemon::eventually('the request pauses', static fn () => file_exists(self::$directory . '/started'));
+        unlink(self::$directory . '/started');
+        return $request;
     }
 
     private function migrateFromFiles(): void

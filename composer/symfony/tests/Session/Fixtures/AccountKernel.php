@@ -53,7 +53,7 @@ final class AccountKernel extends Kernel
         return new JsonResponse([$tokens->getToken()?->getUserIdentifier()]);
     }
 
-    /** Sets the session attributes in ?set, after waiting for the file ?until to exist. */
+    /** Sets the session attributes in ?set, after waiting for the file ?until to exist. ?then logs out. */
     public function set(Request $request): JsonResponse
     {
         $request->getSession()->start();
@@ -66,6 +66,11 @@ final class AccountKernel extends Kernel
         foreach ($request->query->all('set') as $name => $value) {
             $request->getSession()->set($name, $value);
         }
+        match ($request->query->get('then')) {
+            'invalidate' => $request->getSession()->invalidate(),
+            'clear' => $request->getSession()->clear(),
+            null => null,
+        };
         return new JsonResponse([]);
     }
 

@@ -46,7 +46,8 @@ if (!\function_exists(__NAMESPACE__ . '\\register')) {
      *
      * @param Stage|string $stage "trial" and "shadow" read the old store, and "live" reads coatcheck
      * @param array<string, mixed> $options as for register()
-     * @param \SessionHandlerInterface|null $old the site's own handler; by default session.save_handler
+     * @param \SessionHandlerInterface|null $old the site's own handler, which is required and must be
+     *     written in PHP. For a built-in one, use the extension's coatcheck_migration
      * @return Handler coatcheck's handler, for userSessions() and lastError()
      *
      * @throws InvalidArgumentException if the stage or an option is invalid, or the old handler
@@ -60,18 +61,9 @@ if (!\function_exists(__NAMESPACE__ . '\\register')) {
             throw new \LogicException('coatcheck: the session has already started; call migrate() before '
                 . 'session_start(), and turn session.auto_start off');
         }
-        $module = \strtolower((string) \ini_get('session.save_handler'));
-        if ($old === null && $module === 'user') {
-            throw new InvalidArgumentException('a session handler is already registered; call migrate() only once. If that '
-                . 'handler is the site\'s own, pass it to migrate() as $old, '
-                . 'or set session.save_handler to a built-in handler, such as files, redis or memcached');
-        }
-        $old ??= new \SessionHandler();
-        if ($old instanceof \SessionHandler && $module === 'coatcheck') {
-            throw DualWriteHandler::createSelfMigrationError();
-        }
+        $old = OldHandler::validate($old);
         $coatcheck = new Handler($options, $stage);
-        $isSavePathAddress = !\in_array($module, ['files', 'user', 'coatcheck'], true);
+        $isSavePathAddress = OldHandler::isSavePathAddress();
         // As in register(), there is no shutdown function.
         $isAccepted = \session_set_save_handler(new DualWriteHandler($stage, $old, $coatcheck, $isSavePathAddress), false);
         if (!$isAccepted || \ini_get('session.save_handler') !== 'user') {

@@ -5,60 +5,73 @@ declare(strict_types=1);
 namespace Coatcheck\Session\Tests;
 
 use Coatcheck\Client\SessionHandle;
-use Coatcheck\Client\Tests\Support\CgiRequest;
+use Coatcheck\Client\Tests\Support\Cluster;
 use Coatcheck\Client\Tests\Support\Daemon;
-use Coatcheck\Client\Tests\Support\Ini;
-use Coatcheck\Client\Tests\Support\ServerProcess;
 use Coatcheck\Client\Tests\Support\TestEnvironment;
 use PHPUnit\Framework\Attributes\DataProvider;
 
 /**
- * Tests dual writes. The old store is the files handler, unless a test selects another.
+ * Holds migrate() and the extension's coatcheck_migration to the same rules.
  */
-final class MigrationTest extends SessionTestCase
+final class MigrationTest extends MigrationTestCase
 {
-    private const ID = 'visitor1';
-
-    private string $directory;
-
-    /** @var array<string, string> */
-    private array $ini;
-
-    /** @var array<string, mixed> */
-    private array $options = [];
-
-    protected function setUp(): void
+    /** @return array<string, array{string}> */
+    public static function stores(): array
     {
-        parent::setUp();
-        $this->directory = realpath(dirname($this->daemon->socket));
-        $this->ini = ['session.save_path' => $this->directory, 'error_log' => "$this->directory/php.log"];
-        touch($this->ini['error_log']);
+        return self::unlockedStores() + self::fileStores();
     }
 
     /** @return array<string, array{string}> */
-    public static function stages(): array
+    public static function unlockedStores(): array
     {
-        return ['shadow' => ['shadow'], 'live' => ['live']];
+        return ['php' => ['php'], 'redis' => ['redis']];
     }
 
-    /** @dataProvider stages */
-    #[DataProvider('stages')]
-    public function testStagesExcludeEachOtherWithoutLockOfOldStore(string $stage): void
+    /** @return array<string, array{string}> */
+    public static function fileStores(): array
     {
-        $holder = $this->startPaused($stage, 'count,pause', ['handler' => 'none']);
-        $waiter = $this->startWaiter($stage === 'live' ? 'shadow' : 'live', 'count', ['handler' => 'none']);
+        return ['php' => ['php'], 'files' => ['files']];
+    }
+
+    /** @return iterable<string, array{string, string}> */
+    public static function storesAndStages(): iterable
+    {
+        return self::combineWithStages(self::stores());
+    }
+
+    /** @return iterable<string, array{string, string}> */
+    public static function unlockedStoresAndStages(): iterable
+    {
+        return self::combineWithStages(self::unlockedStores());
+    }
+
+    /** @return iterable<string, array{string, string}> */
+    public static function fileStoresAndStages(): iterable
+    {
+        return self::combineWithStages(self::fileStores());
+    }
+
+    /** @dataProvider storesAndStages */
+    #[DataProvider('storesAndStages')]
+    public function testStagesExcludeEachOther(string $store, string $stage): void
+    {
+        $this->useStore($store, $stage);
+        $holder = $this->startPaused($stage, 'count,pause');
+        $waiter = $this->startWaiter($stage === 'shadow' ? 'live' : 'shadow', 'count');
         $this->resumeHolder();
 
         self::assertSame(['1', '2'], [$holder->body(), $waiter->body()]);
-        self::assertSame(base64_encode('n|i:2;'), file_get_contents("$this->directory/encoded_" . self::ID));
+        $this->assertBothStoresHave('n|i:2;');
+        self::assertSame('', $this->readLog());
     }
 
-    /** @dataProvider stages */
-    #[DataProvider('stages')]
-    public function testWaiterBehindLogoutKeepsDataButRevivesNothing(string $stage): void
+    /** @dataProvider storesAndStages */
+    #[DataProvider('storesAndStages')]
+    public function testWaiterBehindLogoutKeepsDataButRevivesNothing(string $store, string $stage): void
     {
-        // In shadow, the logout is the first request that coatcheck sees.
-        $this->start($stage === 'shadow' ? 'before' : $stage, 'count')->wait();
+        $this->useStore($store, $stage);
+        // Before live, the logout is the first request that coatcheck sees.
+        $this->start($stage === 'live' ? $stage : 'before', 'count')->wait();
         $this->ini['session.use_strict_mode'] = '1';
         $holder = $this->startPaused($stage, 'pause,destroy');
         $waiter = $this->startWaiter($stage, 'count');
@@ -67,281 +80,386 @@ final class MigrationTest extends SessionTestCase
         self::assertSame(['1', '2'], [$holder->body(), $waiter->body()]);
         self::assertStringNotContainsString('Set-Cookie', $waiter->wait());
         $this->assertBothStoresHave(null);
+        $this->assertNoFailureWasLogged();
     }
 
-    public function testRedisAddressSelectsNoNamespaceAndLiveSurvivesItsDeath(): void
+    /** @dataProvider storesAndStages */
+    #[DataProvider('storesAndStages')]
+    public function testLogoutOfWaiterEndsSessionThatHolderRestarted(string $store, string $stage): void
     {
-        $redis = $this->startRedis();
-        $this->start('shadow', 'count')->wait();
-        self::assertSame('n|i:1;', $this->readStoredData(self::ID));
+        $this->useStore($store, $stage);
+        $this->start($stage, 'count')->wait();
+        $holder = $this->startPaused($stage, 'pause,destroy,start,count,count');
+        $waiter = $this->startWaiter($stage, 'pause,destroy');
+        $this->resumeHolder();
+        $holder->wait();
+        $this->assertBothStoresHave('n|i:2;');
+        $this->resumeHolder('waiter');
 
-        $redis->terminate('KILL');
-
-        self::assertSame('2', $this->start('live', 'count,gc,regenerate')->body());
-        self::assertNull($this->readStoredData(self::ID));
-        self::assertStringContainsString('failed to read session ' . SessionHandle::of(self::ID) . ' in the old store', $this->readLog());
+        self::assertSame('1', $waiter->body());
+        $this->assertBothStoresHave(null);
+        self::assertSame('', $this->readLog());
     }
 
-    /** @dataProvider stages */
-    #[DataProvider('stages')]
-    public function testStrictModeRefusesUnknownIdsWithoutTrace(string $stage): void
+    /** @dataProvider unlockedStoresAndStages */
+    #[DataProvider('unlockedStoresAndStages')]
+    public function testRacesWithLogoutLogNoFailure(string $store, string $stage): void
     {
+        TestEnvironment::skipInQuickTier();
+        $this->useStore($store, $stage);
+        $this->ini['coatcheck.session_locking'] = 'Off';
+        foreach (['destroy', 'close', 'count'] as $step) {
+            $this->start($stage === 'live' ? $stage : 'before', 'count')->wait();
+            $slow = $this->startPaused($stage, "pause,$step", $step);
+            $this->start($stage, 'destroy')->wait();
+            $this->resumeHolder($step);
+            $slow->wait();
+
+            self::assertNull($this->readCoatcheck(), $step);
+        }
+        $this->assertNoFailureWasLogged();
+    }
+
+    /** @dataProvider storesAndStages */
+    #[DataProvider('storesAndStages')]
+    public function testStrictModeRefusesUnknownIdsWithoutTrace(string $store, string $stage): void
+    {
+        $this->useStore($store, $stage);
         $this->ini['session.use_strict_mode'] = '1';
         foreach ([self::ID, '../malformed'] as $id) {
             $newId = self::parseCookie($this->start($stage, '', id: $id));
 
             $next = $this->start($stage, 'count', id: $newId);
             self::assertSame('1', $next->body());
-            self::assertStringNotContainsString('Set-Cookie', $next->wait(), 'an empty session exists');
+            self::assertStringNotContainsString('PHPSESSID', $next->wait(), 'an empty session exists');
         }
         $this->assertBothStoresHave(null);
         self::assertSame('', $this->readLog());
     }
 
-    public function testFailedPrimaryKeepsCookieInStrictMode(): void
+    /** @dataProvider stores */
+    #[DataProvider('stores')]
+    public function testFailedPrimaryKeepsCookieInStrictMode(string $store): void
     {
+        $this->useStore($store);
         $this->start('live', 'count')->wait();
         $this->ini['session.use_strict_mode'] = '1';
         $this->daemon->stop();
 
         $response = $this->start('live', 'count')->wait();
 
-        self::assertStringContainsString('Uncaught ErrorException: coatcheck at', $response);
+        self::assertMatchesRegularExpression('/Uncaught ErrorException: .*coatcheck at/', $response);
         self::assertStringNotContainsString('Set-Cookie', $response);
-        self::assertStringEqualsFile($this->locateFile(), 'n|i:1;');
+        self::assertSame('n|i:1;', $this->readOldStore());
     }
 
-    /** @dataProvider stages */
-    #[DataProvider('stages')]
-    public function testCollisionCheckMovesNoLock(string $stage): void
+    /** @dataProvider storesAndStages */
+    #[DataProvider('storesAndStages')]
+    public function testCollisionCheckMovesNoLock(string $store, string $stage): void
     {
+        $this->useStore($store, $stage);
         $holder = $this->startPaused($stage, 'create-id,pause,count');
 
         self::assertSame([SessionHandle::of(self::ID)], array_column($this->client->heldLocks(), 'name'));
-        self::assertFalse(flock(fopen($this->locateFile(), 'r'), LOCK_EX | LOCK_NB));
+        if ($store === 'files') {
+            self::assertFalse(flock(fopen($this->locateFile(), 'r'), LOCK_EX | LOCK_NB));
+        }
         $this->resumeHolder();
         self::assertSame('1', $holder->body());
     }
 
-    public function testUnchangedSessionIsCopiedAndLoggedOnce(): void
+    /** @dataProvider storesAndStages */
+    #[DataProvider('storesAndStages')]
+    public function testUnchangedSessionIsCopiedAndLoggedOnce(string $store, string $stage): void
     {
+        $this->useStore($store, $stage);
+        $this->start($stage === 'live' ? $stage : 'before', 'count')->wait();
+        if ($stage === 'live') {
+            $this->start('before', 'destroy')->wait();
+        }
+
+        self::assertSame(['1', '1'], [$this->start($stage, '')->body(), $this->start($stage, '')->body()]);
+
+        $this->assertBothStoresHave('n|i:1;');
+        $secondary = $stage === 'live' ? 'the old store' : 'coatcheck';
+        $this->assertOnlyLogLineMatches("($stage): session " . SessionHandle::of(self::ID) . " was missing from $secondary");
+    }
+
+    /** @dataProvider unlockedStoresAndStages */
+    #[DataProvider('unlockedStoresAndStages')]
+    public function testSlowReaderUndoesNothingOfUndeployedHost(string $store, string $stage): void
+    {
+        $this->useStore($store, $stage);
+        $this->start($stage, 'count')->wait();
+        $reader = $this->startPaused($stage, 'pause');
         $this->start('before', 'count')->wait();
-        foreach (['shadow' => 'coatcheck', 'live' => 'the old store'] as $stage => $secondary) {
-            self::assertSame(['1', '1'], [$this->start($stage, '')->body(), $this->start($stage, '')->body()]);
-
-            $this->assertBothStoresHave('n|i:1;');
-            $message = "coatcheck migration ($stage): session " . SessionHandle::of(self::ID) . " was missing from $secondary";
-            self::assertSame(1, substr_count($this->readLog(), $message));
-            unlink($this->locateFile());
-        }
-    }
-
-    public function testSlowReaderUndoesNothingOfUndeployedHost(): void
-    {
-        $redis = $this->startRedis();
-        $this->start('shadow', 'count')->wait();
-        foreach (['count' => '2', 'destroy' => 'empty'] as $step => $expected) {
-            $reader = $this->startPaused('shadow', 'pause', barrier: $step);
-            $this->start('before', $step)->wait();
-            $this->resumeHolder($step);
-            $reader->wait();
-
-            self::assertSame($expected, $this->start('before', '')->body());
-        }
-        $redis->terminate('KILL');
-    }
-
-    public function testUnlockedReaderDoesNotCopyOverNewerWrite(): void
-    {
-        $this->options = ['session_locking' => 'Off'];
-        file_put_contents("$this->directory/encoded_" . self::ID, base64_encode('n|i:1;'));
-        $reader = $this->startPaused('shadow', 'pause,close', ['handler' => 'none']);
-        $this->start('shadow', 'count', ['handler' => 'none'])->wait();
         $this->resumeHolder();
+        $reader->wait();
 
-        self::assertSame('1', $reader->body());
-        self::assertSame('n|i:2;', $this->readStoredData(self::ID, $this->directory));
+        self::assertSame('n|i:2;', $this->readOldStore());
     }
 
-    public function testWriteThatLiveRejectsDoesNotStayInOldStore(): void
+    /** @dataProvider unlockedStoresAndStages */
+    #[DataProvider('unlockedStoresAndStages')]
+    public function testUnlockedReaderDoesNotCopyOverNewerWrite(string $store, string $stage): void
     {
-        $redis = $this->startRedis();
+        $this->useStore($store, $stage);
+        $this->ini['coatcheck.session_locking'] = 'Off';
+        $this->start($stage, 'count')->wait();
+        $this->start('before', 'count')->wait();
+        $reader = $this->startPaused($stage, 'pause,close');
+        $count = $this->start($stage, 'count')->body();
+        $this->resumeHolder();
+        $reader->wait();
+
+        $this->assertBothStoresHave("n|i:$count;");
+        self::assertSame('', $this->readLog());
+    }
+
+    /** @dataProvider stores */
+    #[DataProvider('stores')]
+    public function testWriteThatLiveRejectsDoesNotStayInOldStore(string $store): void
+    {
+        $this->useStore($store);
         $this->start('live', 'count')->wait();
         $writer = $this->startPaused('live', 'count,pause');
-        $this->start('before', 'destroy')->wait();
-        $this->client->destroySession(self::ID);
+        $this->client->destroySession(self::ID, prefix: $this->prefix);
         $this->resumeHolder();
 
         self::assertStringContainsString('rejected (destroyed)', $writer->wait());
-        self::assertSame('empty', $this->start('before', '')->body());
-        $redis->terminate('KILL');
+        $this->assertBothStoresHave(null);
     }
 
-    public function testRequestWithoutLockLeavesWriteOfHolderInOldStore(): void
+    /** @dataProvider unlockedStores */
+    #[DataProvider('unlockedStores')]
+    public function testRequestWithoutLockLeavesWriteOfHolderInOldStore(string $store): void
     {
-        $this->options = ['lock_wait' => 0];
-        $holder = $this->startPaused('live', 'count,pause', ['handler' => 'none']);
-        $late = $this->startPaused('live', 'count,count,pause', ['handler' => 'none'], 'late');
+        $this->useStore($store);
+        $this->ini['coatcheck.lock_wait'] = '0';
+        $holder = $this->startPaused('live', 'count,pause');
+        $late = $this->startPaused('live', 'count,count,pause', 'late');
         $this->resumeHolder();
         $holder->wait();
         $this->resumeHolder('late');
 
         self::assertStringContainsString('rejected (conflict)', $late->wait());
-        self::assertStringEqualsFile("$this->directory/encoded_" . self::ID, base64_encode('n|i:1;'));
+        $this->assertBothStoresHave('n|i:1;');
     }
 
-    public function testOldStoreIsNotWrittenAfterFailedRead(): void
+    /** @dataProvider unlockedStores */
+    #[DataProvider('unlockedStores')]
+    public function testFullOldStoreServesReadersAndKeepsWritesFromCoatcheck(string $store): void
     {
-        $file = "$this->directory/encoded_" . self::ID;
-        file_put_contents($file, base64_encode('n|i:7;'));
-
-        self::assertSame('1', $this->start('live', 'count', ['handler' => 'unreadable'])->body());
-        self::assertStringEqualsFile($file, base64_encode('n|i:7;'));
-    }
-
-    public function testWriteThatFailsInShadowDoesNotReachCoatcheck(): void
-    {
-        $this->start('shadow', 'count', ['handler' => 'none'])->wait();
-
-        $response = $this->start('shadow', 'count,close', ['handler' => 'false'])->wait();
-
-        self::assertStringContainsString('Failed to write session data', $response);
-        self::assertSame('n|i:1;', $this->readStoredData(self::ID, $this->directory));
-    }
-
-    public function testFullRedisStillServesUnchangedSession(): void
-    {
-        $redis = $this->startRedis();
+        $this->useStore($store);
         $this->start('shadow', 'count')->wait();
-        $admin = new \Redis();
-        $admin->connect("$this->directory/redis.sock");
-        $admin->config('SET', 'maxmemory', '1');
-
-        self::assertSame(['1', '1'], [$this->start('before', 'close')->body(), $this->start('shadow', 'close')->body()]);
-        self::assertStringContainsString('failed to refresh session', $this->readLog());
-        $redis->terminate('KILL');
-    }
-
-    public function testSecondaryFailsNoRequestSetsNoCookieAndLeaksNoSecret(): void
-    {
-        foreach (['false', 'warning', 'exception'] as $index => $fault) {
-            $request = $this->start('live', 'count', ['handler' => $fault]);
-
-            self::assertSame((string) ($index + 1), $request->body());
-            self::assertStringNotContainsString('Set-Cookie', $request->wait());
-            self::assertSame($index + 1, substr_count($this->readLog(), 'failed to write session'));
+        if ($store === 'redis') {
+            $this->connectToRedis()->config('SET', 'maxmemory', '1');
+        } else {
+            $this->query['quirk'] = 'false';
         }
-        self::assertDoesNotMatchRegularExpression('/' . self::ID . '|n\|i:|secret/', $this->readLog());
+
+        self::assertSame('1', $this->start('shadow', 'close')->body());
+        self::assertStringContainsString('Uncaught', $this->start('shadow', 'count,close')->wait());
+        $this->assertBothStoresHave('n|i:1;');
     }
 
-    public function testShadowOutlastsHungAndStoppedDaemon(): void
+    /** @dataProvider storesAndStages */
+    #[DataProvider('storesAndStages')]
+    public function testSecondaryFailsNoRequestAndSetsNoCookie(string $store, string $stage): void
     {
-        TestEnvironment::skipInQuickTier();
-        $this->start('shadow', 'count')->wait();
-        $this->ini += ['coatcheck.timeout_ms' => '20000', 'session.use_strict_mode' => '1'];
-        $this->options = ['timeout_ms' => 250];
-        $this->daemon->pause();
-
-        $start = microtime(true);
-        self::assertSame('20000 2', $this->start('shadow', 'count,print-timeout')->body());
-        self::assertLessThan(15, microtime(true) - $start);
-
-        $this->daemon->stop();
-        self::assertSame('3', $this->start('shadow', 'count')->body());
-        self::assertSame(2, substr_count($this->readLog(), 'coatcheck migration (shadow): failed to read session'));
-    }
-
-    public function testShadowKeepsIdsOfSiteHandler(): void
-    {
+        $this->useStore($store, $stage);
+        $this->start($stage, 'count')->wait();
         $this->ini['session.use_strict_mode'] = '1';
-        $id = self::parseCookie($this->start('shadow', 'count', ['handler' => 'none'], id: ''));
+        if ($stage !== 'live') {
+            $this->daemon->stop();
+        } elseif ($store === 'redis') {
+            $this->redis->terminate('KILL');
+        } else {
+            unlink($this->locateFile());
+            mkdir($this->locateFile());
+        }
 
-        self::assertStringStartsWith('site_', $id);
-        self::assertSame('2', $this->start('shadow', 'count', ['handler' => 'none'], $id)->body());
-        self::assertStringContainsString('invalid session ID', $this->readLog());
+        $request = $this->start($stage, 'count,gc');
+
+        self::assertSame('2', $request->body());
+        self::assertStringNotContainsString('PHPSESSID', $request->wait());
+        self::assertSame('3', $this->start($stage, 'count,regenerate')->body());
+        self::assertSame(2, substr_count($this->readLog(), "($stage): failed to read session " . SessionHandle::of(self::ID)));
+        self::assertStringNotContainsString(self::ID, $this->readLog());
     }
 
-    /** @dataProvider stages */
-    #[DataProvider('stages')]
-    public function testResetAndDestructorsWork(string $stage): void
+    /** @dataProvider storesAndStages */
+    #[DataProvider('storesAndStages')]
+    public function testResetAndDestructorsWork(string $store, string $stage): void
     {
+        $this->useStore($store, $stage);
         self::assertSame('1', $this->start($stage, 'count,count,reset,count,count-in-destructor')->body());
         $this->assertBothStoresHave('n|i:2;');
     }
 
-    /** @dataProvider stages */
-    #[DataProvider('stages')]
-    public function testOldStoreStillCollectsGarbage(string $stage): void
+    /** @dataProvider fileStoresAndStages */
+    #[DataProvider('fileStoresAndStages')]
+    public function testOldStoreStillCollectsGarbage(string $store, string $stage): void
     {
+        $this->useStore($store, $stage);
         touch($this->locateFile(), time() - 86_400);
         $this->start($stage, 'gc', id: 'other')->wait();
         $this->assertBothStoresHave(null);
     }
 
-    public function testUnusableSetupsAreRejected(): void
+    /** @dataProvider fileStores */
+    #[DataProvider('fileStores')]
+    public function testUnknownStageIsRejected(string $store): void
     {
-        self::assertStringContainsString('"dual"; valid stages are trial, shadow and live', $this->start('dual', '')->wait());
-        self::assertStringContainsString('pass it to migrate() as $old', $this->start('live', '', ['register' => '1'])->wait());
-        $this->ini += Ini::extension($this->daemon->socket) + ['session.save_handler' => 'coatcheck'];
-        self::assertStringContainsString('from coatcheck to itself', $this->start('live', '')->wait());
-        $this->ini['session.auto_start'] = '1';
-        self::assertStringContainsString('turn session.auto_start off', $this->start('live', '')->wait());
+        $this->useStore($store);
+        self::assertMatchesRegularExpression('/"dual".* trial, shadow \w+ live/', $this->start('dual', '')->wait());
     }
 
-    /** @param array<string, string> $query */
-    private function start(string $stage, string $steps, array $query = [], string $id = self::ID): CgiRequest
+    /** @dataProvider fileStores */
+    #[DataProvider('fileStores')]
+    public function testTrialGivesUpOnLockOnceAndStillWrites(string $store): void
     {
-        return $this->request('migrate', $id, ['stage' => $stage, 'steps' => $steps] + $query, $this->options, $this->ini);
+        TestEnvironment::skipInQuickTier();
+        $this->useStore($store);
+        $this->client->openSession(self::ID, 'token', prefix: $this->prefix, route: 'export');
+        $this->ini['coatcheck.lock_failure'] = 'fail';
+
+        $this->assertTrialWaitsOnlyOnce();
+
+        $this->assertBothStoresHave('n|i:100;');
+        $this->assertOnlyLogLineMatches('(trial): route %s/migrate.php would block on session ' . SessionHandle::of(self::ID)
+            . ': pid %d (cli, export) has held the lock for %f s');
+        $this->start('trial', 'destroy')->wait();
+        $this->assertBothStoresHave(null);
     }
 
-    /** @param array<string, string> $query */
-    private function startPaused(string $stage, string $steps, array $query = [], string $barrier = 'holder'): CgiRequest
+    /** @dataProvider unlockedStores */
+    #[DataProvider('unlockedStores')]
+    public function testTrialDoesNotLogConflictAfterGivingUp(string $store): void
     {
-        $path = $this->barrierPath($barrier);
-        $request = $this->start($stage, $steps, $query + ['barrier' => $path]);
-        Daemon::eventually('the request pauses', static fn () => file_exists("$path.reached"));
-        return $request;
+        $this->useStore($store);
+        $this->ini['coatcheck.lock_failure'] = 'readonly';
+        $holder = $this->startPaused('shadow', 'count,pause');
+        $late = $this->startPaused('trial', 'count,count,pause', 'late');
+        $this->resumeHolder();
+        $holder->wait();
+        $this->resumeHolder('late');
+
+        self::assertSame(['2', '2'], [$late->body(), $this->start('shadow', '')->body()]);
+        $this->assertBothStoresHave('n|i:2;');
+        $this->assertOnlyLogLineMatches('(trial): route %s would block %s');
     }
 
-    /** @param array<string, string> $query */
-    private function startWaiter(string $stage, string $steps, array $query = []): CgiRequest
+    /** @return iterable<string, array{string, string}> */
+    public static function outages(): iterable
     {
-        $request = $this->start($stage, $steps, $query);
-        Daemon::eventually('the request waits', fn () => $this->client->status()['waiters'] === 1);
-        return $request;
+        foreach (array_keys(self::fileStores()) as $store) {
+            foreach (['hung', 'killed', 'starting', 'leaderless'] as $outage) {
+                yield "$store, $outage" => [$store, $outage];
+            }
+        }
     }
 
-    private function startRedis(): ServerProcess
+    /** @dataProvider outages */
+    #[DataProvider('outages')]
+    public function testTrialGivesUpOnDaemonOnce(string $store, string $outage): void
     {
-        TestEnvironment::requirePhpExtensions('redis');
-        $socket = "$this->directory/redis.sock";
-        $redis = new ServerProcess(['redis-server', '--port', '0', '--unixsocket', $socket, '--save', '', '--dir', $this->directory]);
-        Daemon::eventually('Redis listens', static fn () => @stream_socket_client("unix://$socket") !== false);
-        $this->ini = ['session.save_handler' => 'redis', 'session.save_path' => "unix://$socket"] + $this->ini;
-        return $redis;
+        TestEnvironment::skipInQuickTier();
+        $this->useStore($store);
+        if ($outage === 'hung') {
+            $this->daemon->pause();
+        } elseif ($outage === 'killed') {
+            $this->daemon->kill();
+            touch($this->daemon->socket, time() + 20); // prolongs the time in which clients expect a restart
+        } elseif ($outage === 'starting') {
+            $this->client->call('session.hold', ['prefix' => $this->prefix]); // responds as during a replay
+        } else {
+            $cluster = new Cluster($this->directory, firstHost: 4);
+            $this->daemon = $cluster->startAgent();
+            $cluster->kill();
+        }
+
+        $this->assertTrialWaitsOnlyOnce();
+
+        self::assertSame('n|i:100;', $this->readOldStore());
+        self::assertStringContainsString('(trial): failed to read session ' . SessionHandle::of(self::ID), $this->readLog());
     }
 
-    /** The old store's directory must be coatcheck's namespace, as it is after the migration. */
-    private function assertBothStoresHave(?string $data): void
+    /** @dataProvider fileStores */
+    #[DataProvider('fileStores')]
+    public function testTrialLeavesNoLockAfterGivingUpOnResponse(string $store): void
     {
-        clearstatcache();
-        self::assertSame($data, is_file($this->locateFile()) ? file_get_contents($this->locateFile()) : null);
-        self::assertSame($data, $this->readStoredData(self::ID, $this->directory));
+        TestEnvironment::skipInQuickTier();
+        $this->useStore($store);
+        $request = $this->startPaused('trial', 'count,pause,abort,start,pause');
+        $this->daemon->pause();
+        $this->resumeHolder();
+        Daemon::eventually('the request gives up', fn () => str_contains($this->readLog(), 'failed to read'));
+        $this->daemon->resume();
+
+        Daemon::eventually('the lock is released', fn () => $this->countLocks() === 0);
+        $this->resumeHolder('holder-next');
+        self::assertSame('empty', $request->body());
     }
 
-    private static function parseCookie(CgiRequest $request): string
+    /** @dataProvider fileStores */
+    #[DataProvider('fileStores')]
+    public function testTrialOfWorkerTriesAgainInNextRequest(string $store): void
     {
-        self::assertSame(1, preg_match('/PHPSESSID=([^;]+)/', $request->wait(), $match), $request->wait());
-        return urldecode($match[1]);
+        TestEnvironment::skipInQuickTier();
+        $this->useStore($store);
+        $this->daemon->kill();
+        $worker = $this->startPaused('trial', 'count,close,pause,end-request,start,count');
+        $this->daemon->restart();
+        $this->readCoatcheck(); // waits until the daemon is ready
+        $this->resumeHolder();
+
+        self::assertSame('2', $worker->body());
+        $this->assertBothStoresHave('n|i:2;');
     }
 
-    private function locateFile(): string
+    /** @dataProvider fileStores */
+    #[DataProvider('fileStores')]
+    public function testTrialOfWorkerTriesAgainWithoutEndOfRequest(string $store): void
     {
-        return "$this->directory/sess_" . self::ID;
+        TestEnvironment::skipInQuickTier();
+        $this->useStore($store);
+        $this->daemon->kill();
+        $worker = $this->startPaused('trial', 'count,pause,reopen-forever');
+        $this->daemon->restart();
+        $this->resumeHolder();
+
+        Daemon::eventually('the worker copies the session', fn () => $this->readCoatcheck() !== null);
+        $worker->kill();
+        $this->assertBothStoresHave('n|i:1;');
     }
 
-    private function readLog(): string
+    /** Any of the configured timeouts would take 20 s or more, and so would 250 ms for each reopening. */
+    private function assertTrialWaitsOnlyOnce(): void
     {
-        return file_get_contents($this->ini['error_log']);
+        $this->ini += ['coatcheck.timeout_ms' => '20000', 'coatcheck.connect_timeout_ms' => '20000'];
+        $this->ini['disable_functions'] = 'ini_set'; // as under php_admin_value
+
+        $start = microtime(true);
+        self::assertSame('100', $this->start('trial', str_repeat('count,close,start,', 100))->body());
+        self::assertLessThan(10, microtime(true) - $start);
+    }
+
+    private function assertOnlyLogLineMatches(string $format): void
+    {
+        self::assertStringMatchesFormat("[%s] coatcheck migration $format", trim($this->readLog()));
+    }
+
+    /**
+     * @param array<string, array{string}> $stores
+     * @return iterable<string, array{string, string}>
+     */
+    private static function combineWithStages(array $stores): iterable
+    {
+        foreach (array_keys($stores) as $store) {
+            foreach (['trial', 'shadow', 'live'] as $stage) {
+                yield "$store, $stage" => [$store, $stage];
+            }
+        }
     }
 }

@@ -5,12 +5,12 @@ declare(strict_types=1);
 namespace Coatcheck\Session\Tests;
 
 /**
- * A site's own handler, which encodes its files, takes no lock and generates its own IDs.
+ * A site's own handler, which takes no lock and sets a cookie.
  */
-final class SiteHandler implements \SessionHandlerInterface, \SessionIdInterface
+final class SiteHandler implements \SessionHandlerInterface, \SessionIdInterface, \SessionUpdateTimestampHandlerInterface
 {
-    /** @param string $fault "none", "unreadable", or how writes fail: "false", "warning" or "exception" */
-    public function __construct(private readonly string $fault)
+    /** @param string $quirk "none", "custom-ids", "revived", "unreadable", or how writes fail: "false", "warning" or "exception" */
+    public function __construct(private readonly string $quirk)
     {
     }
 
@@ -26,45 +26,56 @@ final class SiteHandler implements \SessionHandlerInterface, \SessionIdInterface
 
     public function create_sid(): string // phpcs:ignore PSR1.Methods.CamelCapsMethodName
     {
-        return 'site_' . bin2hex(random_bytes(16));
+        return ($this->quirk === 'custom-ids' ? 'site_' : '') . bin2hex(random_bytes(16));
     }
 
     public function validateId(string $id): bool
     {
-        return is_file(self::locate($id));
+        return file_exists(self::locate($id));
     }
 
     public function read(string $id): string|false
     {
-        if ($this->fault === 'unreadable') {
+        if ($this->quirk === 'unreadable' || is_dir(self::locate($id))) {
             return false;
         }
         setcookie('old_store', 'read');
-        return is_file(self::locate($id)) ? base64_decode(file_get_contents(self::locate($id))) : '';
+        return file_exists(self::locate($id)) ? file_get_contents(self::locate($id)) : '';
     }
 
     public function write(string $id, string $data): bool
     {
-        return match ($this->fault) {
-            'none', 'unreadable' => file_put_contents(self::locate($id), base64_encode($data)) !== false,
+        return match ($this->quirk) {
+            'none', 'custom-ids', 'unreadable' => file_put_contents(self::locate($id), $data) !== false,
             'false' => false,
             'warning' => file_put_contents("/nonexistent/$id?auth=secret", $data),
             'exception' => throw new \RuntimeException("query with $data", 0, new \Exception("key $id\nrow with $data")),
         };
     }
 
+    /** Like Symfony's RedisSessionHandler, it fails if the session is gone. */
+    public function updateTimestamp(string $id, string $data): bool
+    {
+        return $data === '' ? $this->write($id, $data) : file_exists(self::locate($id)) && touch(self::locate($id));
+    }
+
     public function destroy(string $id): bool
     {
-        return !is_file(self::locate($id)) || unlink(self::locate($id));
+        if ($this->quirk === 'revived' && !file_exists(self::locate($id))) {
+            file_put_contents(self::locate($id), 'a concurrent write');
+            return false; // as Laravel's cache drivers do for a missing session
+        }
+        return !file_exists(self::locate($id)) || unlink(self::locate($id));
     }
 
     public function gc(int $max_lifetime): int
     {
-        return 0;
+        $expired = array_filter(glob(self::locate('*')), static fn (string $file) => filemtime($file) < time() - $max_lifetime);
+        return count(array_filter($expired, unlink(...)));
     }
 
     private static function locate(string $id): string
     {
-        return session_save_path() . "/encoded_$id";
+        return session_save_path() . "/sess_$id";
     }
 }

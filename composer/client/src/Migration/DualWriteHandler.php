@@ -13,6 +13,7 @@ use Coatcheck\RefusedException;
 
 /**
  * Writes sessions to a site's old store and to coatcheck, and serves them from the stage's primary.
+ * The extension's coatcheck_migration follows the same rules for PHP's built-in handlers.
  *
  * - Every stage reads coatcheck first and writes it last. Its lock therefore covers the reads and
  *   writes of the old store, and hosts in different stages exclude each other, until a trial gives up.
@@ -32,10 +33,10 @@ class DualWriteHandler implements \SessionHandlerInterface, \SessionIdInterface,
     private readonly StoreGuard $oldStoreGuard;
     private readonly StoreGuard $coatcheckGuard;
 
-    /** @var array{string, string}|null the arguments of open(), until close(). Laravel calls neither. */
-    private ?array $openArguments = null;
+    /** Laravel calls neither open() nor close(). */
+    private bool $isOpen = false;
 
-    /** PHP's built-in handlers must not be called after they have failed to open. */
+    /** PHP makes no further calls to a handler that has failed to open. */
     private bool $hasOldStoreFailedToOpen = false;
 
     /** The request's session, from its read until it is written or destroyed. */
@@ -71,19 +72,21 @@ class DualWriteHandler implements \SessionHandlerInterface, \SessionIdInterface,
 
     public function open(string $path, string $name): bool
     {
-        if ($this->openArguments !== null) {
+        if ($this->isOpen) {
             $this->close(); // PHP does not in session_reset(), nor while an exception is pending
         }
-        $this->openArguments = [$path, $name];
+        $this->isOpen = true;
+        $this->hasOldStoreFailedToOpen = false;
         $isDirectory = !$this->isSavePathAddress && !SavePath::isSocket($path) && SavePath::resolveDirectory($path) !== null;
         $coatcheckResult = $this->callCoatcheck('open', '', fn () => $this->coatcheck->open($isDirectory ? $path : '', $name));
-        $oldResult = $this->openOldStore();
+        $oldResult = $this->callOldStore('open', '', fn () => $this->old->open($path, $name));
+        $this->hasOldStoreFailedToOpen = $oldResult === false;
         return $this->selectPrimary($oldResult, $coatcheckResult) !== false;
     }
 
     public function close(): bool
     {
-        $this->openArguments = null;
+        $this->isOpen = false;
         $this->current = null;
         $this->prefetched = null;
         try {
@@ -105,8 +108,7 @@ class DualWriteHandler implements \SessionHandlerInterface, \SessionIdInterface,
     public function validateId(#[\SensitiveParameter] string $id): bool
     {
         $isCollisionCheck = $this->current !== null; // a read would move the locks to the other ID
-        $isMalformed = !SessionParams::isValidId($id) && !$this->usesCustomIds();
-        if ($isCollisionCheck || $isMalformed) {
+        if ($isCollisionCheck) {
             return false;
         }
         try {
@@ -131,7 +133,7 @@ class DualWriteHandler implements \SessionHandlerInterface, \SessionIdInterface,
         }
         $id ??= '';
         $versions = $prefetched !== null && $prefetched->id === $id ? $prefetched : $this->completeRead($this->beginRead($id));
-        $isOtherVisitor = $this->openArguments !== null && $this->current !== null && $this->current->id !== $id;
+        $isOtherVisitor = $this->isOpen && $this->current !== null && $this->current->id !== $id;
         if (!$isOtherVisitor) {
             $this->current = $versions;
         }
@@ -194,52 +196,33 @@ class DualWriteHandler implements \SessionHandlerInterface, \SessionIdInterface,
         return ($this->coatcheck->findSession($id)?->opened()?->copy ?? 0) !== 0;
     }
 
-    private function openOldStore(): bool
-    {
-        $this->hasOldStoreFailedToOpen = false;
-        $isOpen = $this->callOldStore('open', '', fn () => $this->old->open(...$this->openArguments)) !== false;
-        $this->hasOldStoreFailedToOpen = !$isOpen;
-        return $isOpen;
-    }
-
     /** Reports whether the primary is a handler that generates its own IDs. */
     private function usesCustomIds(): bool
     {
-        return $this->stage !== Stage::Live && !self::isBuiltIn($this->old) && method_exists($this->old, 'create_sid');
+        return $this->stage !== Stage::Live && method_exists($this->old, 'create_sid');
     }
 
     /** Returns null if the primary has no such session. A failed read counts as a session, which keeps the cookie. */
     private function fetchIfExists(#[\SensitiveParameter] string $id): ?StoredVersions
     {
+        // coatcheck would log a failure for a malformed cookie, although it has missed no session.
+        $isWellFormed = SessionParams::isValidId($id) || ($this->usesCustomIds() && $this->isAcceptedByOldStore($id));
+        if (!$isWellFormed) {
+            return null;
+        }
         // The handlers defer their errors to read(), so false is not a failure here.
         $isInCoatcheck = $this->callCoatcheck('read', $id, fn () => $this->coatcheck->validateId($id) ?: null) === true;
         if ($this->stage === Stage::Live || $this->hasTemporaryCopy($id)) {
             return $isInCoatcheck ? $this->completeRead($this->beginRead($id)) : null;
         }
         $versions = $this->beginRead($id);
-        if (method_exists($this->old, 'validateId') && !$this->hasTemporaryCopy($id)) {
-            return $this->old->validateId($id) ? $this->completeRead($versions) : null;
-        }
-        // A read cannot tell an empty session from a missing one, but coatcheck can.
-        $isKnownToBeEmpty = $isInCoatcheck && $versions->coatcheck === '';
-        if ($this->completeRead($versions)->served !== '' || $isKnownToBeEmpty) {
-            return $versions;
-        }
-        $this->undoOldStoreRead($id);
-        return null;
+        return $this->hasTemporaryCopy($id) || $this->isAcceptedByOldStore($id) ? $this->completeRead($versions) : null;
     }
 
-    /** The files handler has created a file, and others would not move their lock to the next ID. */
-    private function undoOldStoreRead(#[\SensitiveParameter] string $id): void
+    /** PHP accepts any ID if a handler cannot validate it. */
+    private function isAcceptedByOldStore(#[\SensitiveParameter] string $id): bool
     {
-        if ($this->openArguments === null) {
-            return;
-        }
-        if ($this->old instanceof \SessionHandler) {
-            $this->old->destroy($id);
-        }
-        $this->old->close();
-        $this->openOldStore();
+        return !method_exists($this->old, 'validateId') || $this->old->validateId($id);
     }
 
     /** Locks and reads the session in coatcheck. */
@@ -323,22 +306,11 @@ class DualWriteHandler implements \SessionHandlerInterface, \SessionIdInterface,
 
     private function touch(\SessionHandlerInterface $store, #[\SensitiveParameter] string $id, #[\SensitiveParameter] string $data): mixed
     {
-        if (method_exists($store, 'updateTimestamp')) {
-            $result = $store->updateTimestamp($id, $data);
-            return $result !== false || ($store === $this->old && $this->isGoneFromSecondaryOldStore($id));
-        }
-        if (!self::isBuiltIn($store)) {
+        if (!method_exists($store, 'updateTimestamp')) {
             return $store->write($id, $data); // as PHP does
         }
-        // PHP's SessionHandler hides the touch of the handler behind it. A write must not undo the
-        // changes of a host that does not take coatcheck's lock yet. Nor may it fail the request, because
-        // a touch succeeds in a full Redis, and without phpredis's lock.
-        $this->oldStoreGuard->run('refresh', $id, static fn () => match ($store->read($id)) {
-            false => false,
-            $data => $store->write($id, $data),
-            default => true,
-        });
-        return true;
+        $result = $store->updateTimestamp($id, $data);
+        return $result !== false || ($store === $this->old && $this->isGoneFromSecondaryOldStore($id));
     }
 
     /** Waiters get coatcheck's version, and only a session that it has leaves a tombstone. */
@@ -380,11 +352,6 @@ class DualWriteHandler implements \SessionHandlerInterface, \SessionIdInterface,
         }
         $this->current = null;
         return $versions;
-    }
-
-    private static function isBuiltIn(\SessionHandlerInterface $store): bool
-    {
-        return $store::class === \SessionHandler::class;
     }
 
     /**

@@ -17,13 +17,14 @@ final class Cluster
 
     private readonly string $secretFile;
 
-    public function __construct(string $directory)
+    /** @param int $firstHost the last byte of the first address, which keeps the clusters of a process apart */
+    public function __construct(string $directory, int $firstHost = 1)
     {
         $this->secretFile = "$directory/cluster.secret";
         file_put_contents($this->secretFile, bin2hex(random_bytes(32)));
         chmod($this->secretFile, 0600);
         $network = sprintf('127.%d.%d', 128 + (getmypid() >> 8) % 64, getmypid() % 256);
-        foreach ([1, 2, 3] as $n) {
+        foreach (range($firstHost, $firstHost + 2) as $n) {
             $this->peerAddresses[] = "$network.$n:7947";
             $this->servers["server$n"] = Daemon::start([
                 'COATCHECK_DATA' => "$directory/server$n",
@@ -34,7 +35,7 @@ final class Cluster
                 'COATCHECK_CLUSTER_BIND' => "$network.$n:7946",
                 'COATCHECK_CLUSTER_ADVERTISE' => "$network.$n:7946",
                 'COATCHECK_CLUSTER_PEER_BIND' => "$network.$n:7947",
-                'COATCHECK_CLUSTER_JOIN' => "$network.1:7946",
+                'COATCHECK_CLUSTER_JOIN' => "$network.$firstHost:7946",
             ]);
         }
     }

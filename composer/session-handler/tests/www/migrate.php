@@ -1,29 +1,50 @@
 <?php
 
 /**
- * Runs the comma-separated ?steps in the migration's ?stage, or on the old store alone. It loads the
- * packages without Composer if they are side by side.
+ * Runs the comma-separated ?steps. With a ?stage it uses a handler of its own, and otherwise the one
+ * in php.ini. It loads the packages without Composer if they are side by side.
  */
 
 declare(strict_types=1);
 
+use Coatcheck\Session\Tests\MinimalHandler;
+use Coatcheck\Session\Tests\SiteHandler;
+
 require is_dir(__DIR__ . '/../../../client') ? __DIR__ . '/../../autoload.php' : __DIR__ . '/../autoload.php';
 require __DIR__ . '/../SiteHandler.php';
+@require __DIR__ . '/../MinimalHandler.php'; // PHP 8.6 warns about its missing methods
 
 ob_start();
-$old = isset($_GET['handler']) ? new Coatcheck\Session\Tests\SiteHandler($_GET['handler']) : null;
-if (isset($_GET['register'])) {
-    session_set_save_handler(new SessionHandler());
-}
-if ($_GET['stage'] !== 'before') {
-    $handler = Coatcheck\Session\migrate($_GET['stage'], json_decode((string) getenv('OPTIONS'), true), $old);
-}
+$old = match ($_GET['handler'] ?? 'site') {
+    'site' => new SiteHandler($_GET['quirk'] ?? 'none'),
+    'minimal' => new MinimalHandler(new SiteHandler('none')),
+    'decorator' => new MinimalHandler(new MinimalHandler(new SessionHandler())),
+    'built-in' => new SessionHandler(),
+    'subclass' => new class () extends SessionHandler {
+        public function validateId(string $id): bool
+        {
+            return true;
+        }
+    },
+    'missing' => null,
+};
+match ($_GET['stage'] ?? null) {
+    null => null,
+    'before' => @session_set_save_handler($old, false),
+    default => Coatcheck\Session\migrate($_GET['stage'], json_decode((string) getenv('OPTIONS'), true), $old),
+};
 set_error_handler(static fn (int $level, string $message) => error_reporting() & $level ? throw new ErrorException($message) : true);
 
-$pause = static function (string $barrier): void {
+$pause = static function (string &$barrier): void {
     touch("$barrier.reached");
     while (!file_exists($barrier)) {
         usleep(2_000);
+    }
+    $barrier .= '-next';
+};
+$reopenForever = static function (): void {
+    while (session_write_close() && session_start()) {
+        usleep(50_000);
     }
 };
 session_start();
@@ -37,7 +58,10 @@ foreach (array_filter(explode(',', $_GET['steps'])) as $step) {
         'create-id' => session_create_id(),
         'close' => session_write_close(),
         'gc' => session_gc(),
-        'print-timeout' => printf('%d ', Coatcheck\Client\IniSettings::get('timeout_ms')),
+        'start' => session_start(),
+        'abort' => session_abort(),
+        'reopen-forever' => $reopenForever(),
+        'end-request' => Coatcheck\Client\Client::endRequest(),
         'count-in-destructor' => $counter = new class () {
             public function __destruct()
             {

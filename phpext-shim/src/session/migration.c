@@ -368,9 +368,32 @@ static void coat_revert_old_store(const coat_session *session, coat_store_call c
 	zend_string_release(call.data);
 }
 
-static zend_result coat_save_to_both(coat_store_call *call)
+/* Saves to coatcheck as the primary, after the old store. If an error handler throws on the warning
+ * about a rejected final write, that is a fatal error, which must not skip the revert. */
+static bool coat_save_or_revert(coat_store_call *call)
 {
 	const coat_session *session;
+	volatile bool has_failed = false;
+	volatile bool has_returned = false;
+
+	zend_try
+	{
+		has_failed = !coat_save_to_store(&migration.coatcheck, call);
+		has_returned = true;
+	}
+	zend_end_try();
+	session = coat_find_session(call->id);
+	if (session && (has_failed || session->was_rejected)) {
+		coat_revert_old_store(session, *call);
+	}
+	if (!has_returned) {
+		zend_bailout();
+	}
+	return !has_failed;
+}
+
+static zend_result coat_save_to_both(coat_store_call *call)
+{
 	bool is_in_old_store, is_in_coatcheck;
 
 	if (coat_has_temporary_copy(call->id)) {
@@ -380,10 +403,10 @@ static zend_result coat_save_to_both(coat_store_call *call)
 	if (!is_in_old_store && !coat_is_live()) {
 		return FAILURE;
 	}
-	is_in_coatcheck = coat_save_to_store(&migration.coatcheck, call);
-	session = coat_find_session(call->id);
-	if (coat_is_live() && is_in_old_store && session && (!is_in_coatcheck || session->was_rejected)) {
-		coat_revert_old_store(session, *call);
+	if (coat_is_live() && is_in_old_store) {
+		is_in_coatcheck = coat_save_or_revert(call);
+	} else {
+		is_in_coatcheck = coat_save_to_store(&migration.coatcheck, call);
 	}
 	return coat_select_primary_result(is_in_old_store, is_in_coatcheck);
 }

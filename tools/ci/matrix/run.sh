@@ -17,13 +17,13 @@ readonly COMMON_SUITES='phpt client session-handler laravel symfony wordpress'
 readonly SUITES="$COMMON_SUITES frankenphp xdebug"
 
 # Columns: name, chroot, path of PHP's programs (%s is php, phpize, ...), PHP extensions that are
-# not packaged for that PHP, suites. Every suite runs on every PHP version and with every framework
+# not installed for that PHP, suites. Every suite runs on every PHP version and with every framework
 # version, but is not repeated for a second build of the same PHP version unless it is cheap.
 readonly ENVIRONMENTS="
 conda-8.1         bookworm      /opt/php-8.1/bin/%s  pcntl,redis,sodium,zlib   $COMMON_SUITES
 trixie            trixie        /usr/bin/%s          -                         $COMMON_SUITES xdebug
 zts               trixie        /opt/php-zts/bin/%s  redis                     phpt client frankenphp
-sid               sid           /usr/bin/%s          -                         phpt laravel symfony wordpress
+sid               sid           /usr/bin/%s          pdo_sqlite                phpt laravel symfony wordpress
 conda-8.5         experimental  /opt/php-8.5/bin/%s  redis                     phpt client session-handler
 experimental-8.5  experimental  /usr/bin/%s8.5       redis                     phpt laravel symfony wordpress
 experimental-8.6  experimental  /usr/bin/%s8.6       redis                     $COMMON_SUITES

@@ -102,12 +102,6 @@ static bool coat_was_denied_lock(zend_string *id)
 	return session && session->lock == COAT_LOCK_DENIED;
 }
 
-/* Reports whether the caller is a signal handler that has interrupted the wait for the lock. */
-static bool coat_is_wait_interrupted(void)
-{
-	return COAT_G(session) && COAT_G(session)->is_opening;
-}
-
 static bool coat_was_read(zend_string *id)
 {
 	return migration.read_id && zend_string_equals(migration.read_id, id);
@@ -488,8 +482,7 @@ PS_OPEN_FUNC(coatcheck_migration)
 	coat_store_call call = {.action = COAT_STORE_OPEN, .session_name = session_name};
 	zend_string *error;
 
-	if (coat_is_wait_interrupted()) {
-		php_error_docref(NULL, E_WARNING, COAT_NESTED_OPEN_MESSAGE);
+	if (!coat_check_can_open()) {
 		return FAILURE;
 	}
 	ps_close_coatcheck_migration(mod_data); /* session_reset() reopens without closing */
@@ -519,9 +512,15 @@ PS_OPEN_FUNC(coatcheck_migration)
 
 PS_READ_FUNC(coatcheck_migration)
 {
-	zend_string *id = zend_string_copy(key);
-	zend_string *data;
+	bool is_file_name = coat_id_is_valid(key) && ZSTR_LEN(key) <= NAME_MAX - strlen("sess_");
+	zend_string *id, *data;
 
+	/* Symfony replaces such a cookie itself, but only if the handler's name is "files". */
+	if (!is_file_name && coat_migrates_from_files() && coat_may_validate_by_reading()) {
+		*val = ZSTR_EMPTY_ALLOC();
+		return SUCCESS;
+	}
+	id = zend_string_copy(key);
 	coat_discard_read();
 	migration.read_id = zend_string_copy(id);
 	data = coat_read_both(id);

@@ -126,8 +126,7 @@ static bool coat_is_readonly(const coat_session *session)
 	return session->lock == COAT_LOCK_DENIED && session->settings.lock_failure == COAT_POLICY_READONLY;
 }
 
-/* Accepts the same IDs as the files handler. */
-static bool coat_id_is_valid(zend_string *id)
+bool coat_id_is_valid(zend_string *id)
 {
 	static const char allowed[] = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789,-";
 
@@ -183,6 +182,11 @@ static bool coat_is_strict_mode(void)
 	return entry && entry->value && zend_ini_parse_bool(entry->value);
 }
 
+bool coat_may_validate_by_reading(void)
+{
+	return PS(mod) && strcmp(PS(mod)->s_name, "user") == 0 && coat_is_strict_mode();
+}
+
 /* Writes the session and releases its lock. A rejected write is not an error if the data is
  * unchanged, because no update is lost. */
 static zend_result coat_write_session(
@@ -218,13 +222,27 @@ PS_CLOSE_FUNC(coatcheck)
 	return SUCCESS;
 }
 
+bool coat_is_wait_interrupted(void)
+{
+	return COAT_G(session) && COAT_G(session)->is_opening;
+}
+
+bool coat_check_can_open(void)
+{
+	if (coat_is_wait_interrupted()) {
+		php_error_docref(
+			NULL, E_WARNING, "coatcheck: a signal handler cannot open a session while another is being opened");
+		return false;
+	}
+	return true;
+}
+
 PS_OPEN_FUNC(coatcheck)
 {
 	coat_session *session;
 	char error[384];
 
-	if (COAT_G(session) && COAT_G(session)->is_opening) {
-		php_error_docref(NULL, E_WARNING, COAT_NESTED_OPEN_MESSAGE);
+	if (!coat_check_can_open()) {
 		return FAILURE;
 	}
 	/* session_reset() reopens without closing. Close first, or we would deadlock on our own
@@ -270,6 +288,10 @@ PS_READ_FUNC(coatcheck)
 	coat_session *session = PS_GET_MOD_DATA();
 	bool is_prefetched;
 
+	if (!coat_id_is_valid(key) && coat_may_validate_by_reading()) {
+		*val = ZSTR_EMPTY_ALLOC();
+		return SUCCESS;
+	}
 	if (!session || !coat_check_id(session, key)) {
 		return FAILURE;
 	}

@@ -16,7 +16,6 @@
 #define COAT_TOKEN_LENGTH 32
 #define COAT_ROUTE_MAX 255
 #define COAT_ROUTE_VARIABLE "COATCHECK_ROUTE"
-#define COAT_NESTED_OPEN_MESSAGE "coatcheck: a signal handler cannot open a session while another is being opened"
 
 /* What the daemon has stored under the current ID. */
 typedef enum {
@@ -70,6 +69,19 @@ void coat_session_cleanup(void);
 /* Forgets which sessions this request has created and read, and what it has given up on, before a
  * worker's next request. */
 void coat_reset_session_history(void);
+
+/* SessionHandler has no validateId(), so a wrapper such as Symfony's reads the ID instead. It replaces
+ * the cookie if the session is empty, but fails every request with that cookie if the read fails. */
+bool coat_may_validate_by_reading(void);
+
+/* Accepts the same IDs as the files handler. */
+bool coat_id_is_valid(zend_string *id);
+
+/* Reports whether the caller is a signal handler that has interrupted the wait for the lock. */
+bool coat_is_wait_interrupted(void);
+
+/* Raises a warning and returns false in such a signal handler. */
+bool coat_check_can_open(void);
 
 /* Protects sessions from PHP versions that write them after a fatal error during decoding. */
 void coat_install_decoding_guard(void);

@@ -258,6 +258,15 @@ final class ApplicationTest extends TestCase
         }
     }
 
+    public function testExtensionReplacesMalformedCookie(): void
+    {
+        TestEnvironment::skipInQuickTier();
+        $this->migrateFromFilesInExtension();
+        foreach (['files', 'coatcheck_migration', 'coatcheck'] as $this->ini['session.save_handler']) {
+            $this->assertMalformedCookiesAreReplaced();
+        }
+    }
+
     public function testMigrationRejectsHandlersOfExtension(): void
     {
         TestEnvironment::skipInQuickTier();

@@ -39,6 +39,7 @@ type expectation struct{ step, outcome string }
 type generator struct {
 	*browser
 	random  *rand.Rand
+	exempt  []difference
 	script  []expectation
 	running []string // names of the requests that have not ended
 
@@ -46,10 +47,10 @@ type generator struct {
 	orphaned map[*request]bool
 }
 
-func generateScript(reference *browser, seed uint64) []expectation {
+func generateScript(reference *browser, seed uint64, exempt []difference) []expectation {
 	g := &generator{
 		browser: reference, random: rand.New(rand.NewPCG(seed, 0)),
-		orphaned: make(map[*request]bool),
+		exempt: exempt, orphaned: make(map[*request]bool),
 	}
 	if g.random.IntN(4) > 0 { // a returning visitor
 		for _, operation := range []string{"start", "write a 0", "exit"} {
@@ -102,7 +103,7 @@ func (g *generator) addRandomStep() {
 // allows reports whether an operation must behave as with files. Only an intended difference can
 // exempt it.
 func (g *generator) allows(r *request, operation string) bool {
-	return !slices.ContainsFunc(differences, func(d difference) bool {
+	return !slices.ContainsFunc(g.exempt, func(d difference) bool {
 		return d.applies != nil && d.applies(g, r, operation)
 	})
 }
@@ -203,12 +204,12 @@ func startDeployments(t *testing.T) (reference *deployment, candidates []*deploy
 func TestGeneratedScripts(t *testing.T) {
 	t.Parallel()
 	reference, candidates := startDeployments(t)
-	runGeneratedScripts(t, reference, candidates)
+	runGeneratedScripts(t, reference, candidates, differences)
 }
 
 // runGeneratedScripts runs COATCHECK_TEST_SEEDS scripts, starting at COATCHECK_TEST_SEED. Odd
 // seeds use strict mode.
-func runGeneratedScripts(t *testing.T, reference *deployment, candidates []*deployment) {
+func runGeneratedScripts(t *testing.T, reference *deployment, candidates []*deployment, exempt []difference) {
 	first := uintFromEnv(t, "COATCHECK_TEST_SEED", 0)
 	count := uint64(defaultSeedCount)
 	if testing.Short() {
@@ -221,7 +222,7 @@ func runGeneratedScripts(t *testing.T, reference *deployment, candidates []*depl
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
 			scripts++
 			strict := seed%2 == 1
-			script := generateScript(newBrowser(t, reference, strict), seed)
+			script := generateScript(newBrowser(t, reference, strict), seed, exempt)
 			for _, e := range script {
 				executed[strings.Fields(e.step)[1]]++
 			}

@@ -2,6 +2,7 @@ package differential
 
 import (
 	"fmt"
+	"slices"
 	"testing"
 
 	"github.com/coatcheck/coatcheck/tests/internal/harness"
@@ -26,17 +27,10 @@ func startStage(t *testing.T, h handler, stage string, daemon *harness.Daemon, d
 	return startPool(t, h, daemon, php)
 }
 
-// Every stage behaves like files, alone and during the deploy of its neighbor.
-func TestGeneratedScripts_DuringMigration(t *testing.T) {
-	check.Slow(t)
-	t.Parallel()
-	mixes := [][]string{
-		{"trial"}, {"impatient-trial"}, {"shadow"}, {"live"},
-		{"before", "trial"}, {"trial", "shadow"}, {"impatient-trial", "shadow"}, {"shadow", "live"}, {"live", "after"},
-	}
+// startMigrations starts the files handler, and both implementations in each mix of stages.
+func startMigrations(t *testing.T, mixes [][]string) (reference *deployment, candidates []*deployment) {
 	dir := newSharedDir(t)
 	daemon := harness.StartDaemon(t, daemonSettings)
-	var candidates []*deployment
 	for _, h := range []handler{extension, composer} {
 		pools := make(map[string]*harness.Pool)
 		for _, mix := range mixes {
@@ -51,6 +45,30 @@ func TestGeneratedScripts_DuringMigration(t *testing.T) {
 			candidates = append(candidates, site)
 		}
 	}
-	reference := &deployment{name: "files", pools: []*harness.Pool{startStage(t, files, "before", nil, dir)}}
-	runGeneratedScripts(t, reference, candidates)
+	return &deployment{name: "files", pools: []*harness.Pool{startStage(t, files, "before", nil, dir)}}, candidates
+}
+
+// Every stage behaves like files, alone and during the deploy of its neighbor.
+func TestGeneratedScripts_DuringMigration(t *testing.T) {
+	check.Slow(t)
+	t.Parallel()
+	reference, candidates := startMigrations(t, [][]string{
+		{"trial"}, {"impatient-trial"}, {"shadow"}, {"live"}, {"before", "trial"}, {"shadow", "live"}, {"live", "after"},
+	})
+	runGeneratedScripts(t, reference, candidates, differences)
+}
+
+// A shadow request that waits for the file of a trial request holds coatcheck's lock. If the session is
+// destroyed meanwhile, it gets no temporary copy, so later arrivals with that cookie wait for it.
+func TestGeneratedScripts_TrialBesideShadow(t *testing.T) {
+	check.Slow(t)
+	t.Parallel()
+	reference, candidates := startMigrations(t, [][]string{{"impatient-trial", "shadow"}, {"trial", "shadow"}})
+	waitsBehindOrphan := difference{applies: func(g *generator, r *request, operation string) bool {
+		return acquiresLock(operation) && slices.ContainsFunc(g.running, func(name string) bool {
+			other := g.request(name)
+			return other != r && g.orphaned[other] && other.sessionID() == r.sessionID()
+		})
+	}}
+	runGeneratedScripts(t, reference, candidates, append(slices.Clone(differences), waitsBehindOrphan))
 }

@@ -159,7 +159,7 @@ func TestTroubleshooting_MatchesPHPWarnings(t *testing.T) {
 }
 
 func TestINIExample_MatchesExtensionSettings(t *testing.T) {
-	const declaration = `(?:COAT_INI|STD_PHP_INI_BOOLEAN)\("(?:coatcheck\.)?([a-z_]+)"`
+	const declaration = `(?:COAT_INI|PHP_INI_ENTRY)\("(?:coatcheck\.)?([a-z_]+)"`
 	declared := findMatches(t, declaration, readFile(t, "phpext-shim/coatcheck.c"), 8)
 	documented := findMatches(t, `(?m)^;?coatcheck\.([a-z_]+) = `, readFile(t, "php.ini.example"), 8)
 	for name := range declared {
@@ -176,7 +176,8 @@ func TestINIExample_MatchesExtensionSettings(t *testing.T) {
 
 func TestMonitoring_MatchesMetrics(t *testing.T) {
 	metrics := findMatches(t, `"(coatcheck_[a-z_]*[a-z])"`, readSources(t, "sidecar", ".go"), 40)
-	delete(metrics, "coatcheck_version") // a Redis INFO field, not a metric
+	delete(metrics, "coatcheck_version")   // a Redis INFO field, not a metric
+	delete(metrics, "coatcheck_migration") // a save handler
 
 	reference := readFile(t, "docs/monitoring/README.md")
 	series := make(map[string]bool)

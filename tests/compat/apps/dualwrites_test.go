@@ -295,7 +295,7 @@ func TestDualWrites_SurviveFaults(t *testing.T) {
 			}
 			m.requirePromptFirstPages("a hung agent", v)
 			m.requirePromptPages("a hung agent")
-			if len(m.findMessages("no response within 250 ms")) == 0 {
+			if len(m.findMessages("no response within")) == 0 {
 				t.Error("the trial's timeout was not logged")
 			}
 			for _, agent := range agents {

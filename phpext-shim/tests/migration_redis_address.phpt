@@ -14,7 +14,7 @@ start_redis();
 $code = 'echo json_encode(start_session("abc")), "\n";';
 echo (new Worker($code, ['coatcheck.prefix' => ''] + ini_for_redis('trial')))->wait();
 echo (new Worker('echo json_encode(coatcheck_session_settings()["prefix"]), "\n";', ini_for_redis('trial')))->wait();
-echo (new Worker($code, ['session.save_path' => '"tcp://?auth=hunter2"'] + ini_for_redis('live')))->wait(), drain_log();
+echo (new Worker($code, ['session.save_path' => '"tcp://?stream[passphrase]=key&auth=hunter2"'] + ini_for_redis('live')))->wait(), drain_log();
 echo (new Worker($code, ['coatcheck.socket' => temp_dir() . '/missing.sock'] + ini_for_redis('live')))->wait();
 ?>
 --EXPECTF--
@@ -23,7 +23,7 @@ Warning: session_start(): Failed to initialize storage module: coatcheck_migrati
 false
 "shop"
 true
-coatcheck migration (live): failed to open sessions in the old store: %s?auth=*******')
+coatcheck migration (live): failed to open sessions in the old store: %s?stream[passphrase]=***&auth=*******')
 
 Warning: session_start(): coatcheck at %s: failed to read session %x: no such socket%a
 Warning: session_start(): Failed to read session data: coatcheck_migration (path: %s?auth=*******&database=1)%a

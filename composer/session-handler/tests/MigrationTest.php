@@ -434,6 +434,20 @@ final class MigrationTest extends MigrationTestCase
         $this->assertBothStoresHave('n|i:1;');
     }
 
+    /** With the temporary copy, the waiter could regenerate its ID and stay logged in. */
+    public function testTrialKeepsLogoutOfRedisWithLock(): void
+    {
+        $this->useStore('redis');
+        $this->ini += ['redis.session.locking_enabled' => '1', 'redis.session.lock_retries' => '-1'];
+        $this->start('shadow', 'count')->wait();
+        $holder = $this->startPaused('shadow', 'pause,destroy');
+        $waiter = $this->start('trial', 'regenerate');
+        Daemon::eventually('the request waits or gives up', fn () => $this->client->status()['waiters'] === 1 || $this->readLog() !== '');
+        $this->resumeHolder();
+
+        self::assertSame(['1', 'empty'], [$holder->body(), $waiter->body()]);
+    }
+
     /** Any of the configured timeouts would take 20 s or more, and so would 250 ms for each reopening. */
     private function assertTrialWaitsOnlyOnce(): void
     {

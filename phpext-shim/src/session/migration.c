@@ -88,11 +88,27 @@ static coat_session *coat_find_session(zend_string *id)
 	return session && session->is_loaded && coat_is_current(session, id) ? session : NULL;
 }
 
-static bool coat_has_temporary_copy(zend_string *id)
+/* A request that has waited for the lock of phpredis or memcached finds no session after a logout.
+ * With files, or without a lock, it gets the data that the temporary copy has. */
+static bool coat_old_store_reads_after_locking(void)
+{
+	const char *name = migration.old.module->s_name;
+
+	if (strcmp(name, "memcached") == 0) {
+		return coat_is_ini_enabled("memcached.sess_locking");
+	}
+	/* phpredis parses its setting as a number. */
+	return strcmp(name, "redis") == 0 && zend_ini_long(ZEND_STRL("redis.session.locking_enabled"), false) != 0;
+}
+
+static bool coat_uses_temporary_copy(zend_string *id)
 {
 	const coat_session *session = coat_find_session(id);
 
-	return session && session->copy != 0;
+	if (!session || session->copy == 0) {
+		return false;
+	}
+	return migration.stage != COAT_STAGE_TRIAL || !coat_old_store_reads_after_locking();
 }
 
 static bool coat_was_denied_lock(zend_string *id)
@@ -179,7 +195,8 @@ static void coat_mask_passwords(int type, zend_string *file, uint32_t line, zend
 		return;
 	}
 	for (const char *option = COAT_INI_STRING("session.save_path"); *option; option += strspn(option, "?&, ")) {
-		bool is_credential = strncmp(option, "auth", strlen("auth")) == 0;
+		bool is_credential = strncmp(option, "auth", strlen("auth")) == 0 ||
+		                     strncmp(option, "stream[passphrase]", strlen("stream[passphrase]")) == 0;
 		size_t length = strcspn(option, is_credential ? "&" : "?&, ");
 
 		if (is_credential) {
@@ -272,7 +289,7 @@ static zend_string *coat_read_both(zend_string *id)
 	if (migration.stage == COAT_STAGE_TRIAL && coat_was_denied_lock(id) && !coat_trial_has_given_up_on_locks()) {
 		coat_wait_for_lock_in_trial(id);
 	}
-	if (coat_has_temporary_copy(id)) {
+	if (coat_uses_temporary_copy(id)) {
 		return migration.coatcheck.data;
 	}
 	if (EG(exception) || (coat_is_live() && !migration.coatcheck.data)) {
@@ -390,7 +407,7 @@ static zend_result coat_save_to_both(coat_store_call *call)
 {
 	bool is_in_old_store, is_in_coatcheck;
 
-	if (coat_has_temporary_copy(call->id)) {
+	if (coat_uses_temporary_copy(call->id)) {
 		return coat_select_primary_result(true, coat_call_store(&migration.coatcheck, call));
 	}
 	is_in_old_store = coat_save_to_store(&migration.old, call);
@@ -548,7 +565,7 @@ PS_DESTROY_FUNC(coatcheck_migration)
 	coat_session *session = coat_find_session(key);
 	bool is_gone_from_old_store, is_gone_from_coatcheck;
 
-	if (coat_has_temporary_copy(key)) {
+	if (coat_uses_temporary_copy(key)) {
 		/* The holder may have reused the ID, and the files handler destroys only what it has read. */
 		coat_read_store(&migration.old, key);
 	} else if (!coat_is_live() && session && coat_stores_differ(key)) {

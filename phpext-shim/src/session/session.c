@@ -175,11 +175,16 @@ static zend_long coat_maxlifetime(void)
 	return zend_ini_long(ZEND_STRL("session.gc_maxlifetime"), 0);
 }
 
-static bool coat_is_strict_mode(void)
+bool coat_is_ini_enabled(const char *name)
 {
-	zend_ini_entry *entry = zend_hash_str_find_ptr(EG(ini_directives), ZEND_STRL("session.use_strict_mode"));
+	zend_ini_entry *entry = zend_hash_str_find_ptr(EG(ini_directives), name, strlen(name));
 
 	return entry && entry->value && zend_ini_parse_bool(entry->value);
+}
+
+static bool coat_is_strict_mode(void)
+{
+	return coat_is_ini_enabled("session.use_strict_mode");
 }
 
 bool coat_may_validate_by_reading(void)

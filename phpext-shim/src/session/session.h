@@ -74,6 +74,9 @@ void coat_reset_session_history(void);
  * the cookie if the session is empty, but fails every request with that cookie if the read fails. */
 bool coat_may_validate_by_reading(void);
 
+/* Returns false if the setting does not exist. */
+bool coat_is_ini_enabled(const char *name);
+
 /* Accepts the same IDs as the files handler. */
 bool coat_id_is_valid(zend_string *id);
 

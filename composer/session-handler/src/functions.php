@@ -42,7 +42,8 @@ if (!\function_exists(__NAMESPACE__ . '\\register')) {
 
     /**
      * Registers a save handler that writes both the site's old store and coatcheck. Call it before
-     * session_start(), and leave session.save_handler and session.save_path as they are.
+     * session_start(), and leave session.save_handler and session.save_path as they are. Unlike
+     * session_set_save_handler(), it registers no shutdown function; see session_register_shutdown().
      *
      * @param Stage|string $stage "trial" and "shadow" read the old store, and "live" reads coatcheck
      * @param array<string, mixed> $options as for register()

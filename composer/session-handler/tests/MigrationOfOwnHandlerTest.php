@@ -5,6 +5,7 @@ declare(strict_types=1);
 namespace Coatcheck\Session\Tests;
 
 use Coatcheck\Client\Tests\Support\Ini;
+use Coatcheck\Client\Tests\Support\TestEnvironment;
 
 /**
  * Tests what concerns only migrate(). MigrationTest has the rules that it shares with the extension.
@@ -96,5 +97,25 @@ final class MigrationOfOwnHandlerTest extends MigrationTestCase
         self::assertStringContainsString('from coatcheck to itself', $this->start('trial', '', ['handler' => 'decorator'])->wait());
         $this->ini['session.auto_start'] = '1';
         self::assertStringContainsString('turn session.auto_start off', $this->start('live', '')->wait());
+    }
+
+    /** A handler's database connection may close in a destructor. */
+    public function testShutdownFunctionWritesBeforeDestructors(): void
+    {
+        $this->useStore('php');
+        $this->start('shadow', 'register-shutdown,count,count-in-destructor')->wait();
+        $this->assertBothStoresHave('n|i:1;');
+    }
+
+    public function testEqualVersionsShareTheirMemory(): void
+    {
+        TestEnvironment::skipInQuickTier();
+        $this->useStore('php');
+        $bytes = 4 << 20;
+        file_put_contents($this->locateFile(), 'large|' . serialize(str_repeat('x', $bytes)));
+        $this->start('shadow', '')->wait();
+
+        $measure = fn (string $stage) => (int) $this->start($stage, 'print-memory')->body();
+        self::assertEqualsWithDelta($measure('before'), $measure('shadow'), $bytes / 2);
     }
 }

@@ -243,6 +243,9 @@ class DualWriteHandler implements \SessionHandlerInterface, \SessionIdInterface,
             return $versions;
         }
         $versions->old = $this->callOldStore('read', $id, fn () => $this->old->read($id)) ?? '';
+        if ($versions->old === $versions->coatcheck) {
+            $versions->old = $versions->coatcheck; // a second copy would count against memory_limit
+        }
         $versions->served = $this->selectPrimary($versions->old, $versions->coatcheck);
         if ($versions->differ() && $versions->coatcheck === '') {
             $this->coatcheckGuard->logMissingSession($id);

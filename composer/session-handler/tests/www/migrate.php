@@ -59,6 +59,8 @@ foreach (array_filter(explode(',', $_GET['steps'])) as $step) {
         'close' => session_write_close(),
         'gc' => session_gc(),
         'start' => session_start(),
+        'register-shutdown' => session_register_shutdown(),
+        'print-memory' => printf('%d ', memory_get_usage()),
         'abort' => session_abort(),
         'reopen-forever' => $reopenForever(),
         'end-request' => Coatcheck\Client\Client::endRequest(),

@@ -22,7 +22,7 @@ var_dump(start_session('allowed'), session_write_close());
 ?>
 --EXPECTF--
 
-Warning: session_start(): coatcheck at %s: failed to read session %x: permission denied; user %d must be in the socket's group and have access to its directory in %s on line %d
+Warning: session_start(): coatcheck at %s: failed to read session %x: permission denied; either user %d has no access to the socket or its directory, or SELinux denies the connection; check the socket's group and the audit log in %s on line %d
 
 Warning: session_start(): Failed to read session data: coatcheck (path: ) in %s on line %d
 bool(false)

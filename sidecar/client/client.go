@@ -89,7 +89,8 @@ func dialSocket(ctx context.Context, path string) (*net.UnixConn, error) {
 	case errors.Is(err, syscall.ECONNREFUSED):
 		return nil, fmt.Errorf("no daemon at %s: %w; start coatcheck", path, syscall.ECONNREFUSED)
 	case errors.Is(err, fs.ErrPermission):
-		return nil, fmt.Errorf("connect to %s: permission denied; join the socket's group or run as its owner", path)
+		return nil, fmt.Errorf("connect to %s: permission denied; either this user has no access to the socket or its directory, "+
+			"or SELinux denies the connection; check the socket's group and the audit log", path)
 	default:
 		return nil, fmt.Errorf("connect to %s: %w", path, err)
 	}

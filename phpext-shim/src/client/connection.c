@@ -268,7 +268,8 @@ static void coat_describe_connect_failure(int cause, zend_long timeout_ms, coat_
 			"no such socket; check that the daemon is running (coatcheck serve) and that the path is correct");
 	} else if (cause == EACCES || cause == EPERM) {
 		coat_error_set(err, COAT_ERROR_CONNECTION,
-			"permission denied; user %d must be in the socket's group and have access to its directory",
+			"permission denied; either user %d has no access to the socket or its directory, "
+			"or SELinux denies the connection; check the socket's group and the audit log",
 			(int)geteuid());
 		strlcpy(err->reason, "permission_denied", sizeof(err->reason));
 	} else if (cause == ECONNREFUSED) {

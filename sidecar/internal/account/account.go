@@ -91,6 +91,11 @@ func (a Account) Run(action func() error) (err error) {
 	return err
 }
 
+// IsMember reports whether the account is in the group.
+func (a Account) IsMember(group *user.Group) bool {
+	return slices.ContainsFunc(a.groups, func(gid int) bool { return strconv.Itoa(gid) == group.Gid })
+}
+
 // The permissions that IsPermitted accepts.
 const (
 	Search fs.FileMode = 1

@@ -21,6 +21,10 @@ import (
 // clientGroup is the group that the packages create for the socket. It grants nothing else.
 const clientGroup = "coatcheck-clients"
 
+// suggestedProbeDir is followed by a user's name. Only root can write to its parent, and SELinux lets
+// php-fpm read it.
+const suggestedProbeDir = "/opt/coatcheck-probe-"
+
 func checkPools(ctx context.Context, r *Report, options Options, sockets []string) {
 	var pools []*pool
 	for _, address := range slices.Sorted(maps.Keys(options.Pools)) {
@@ -54,9 +58,11 @@ func (p *pool) check(r *Report, options Options, namespaces map[namespace][]*poo
 	const unchecked = "its handler, save_path, socket, version and namespace were not checked: %v"
 	switch {
 	case errors.Is(p.err, errProbeRejected):
-		begin("probe").skip(fmt.Sprintf("Pass --probe-dir %s=DIRECTORY, with a directory that the pool's user can write to and no other site controls, and that "+
-			"the pool sees despite open_basedir, chroot and PrivateTmp=. In the daemon's container, it must be a volume that the pool mounts "+
-			"at the same path, and that only the daemon can write to or that has the sticky bit. Otherwise, the pool's error log has the reason.", p.address), unchecked, p.err)
+		begin("probe").skip(fmt.Sprintf("Pass --probe-dir %[1]s=DIRECTORY, with a directory that the pool's user can write to and no other site controls, and that "+
+			"the pool sees despite open_basedir, chroot and PrivateTmp=. Under PrivateTmp=, as on RHEL, run `install -d -o %[2]s %[3]s` and then "+
+			"`coatcheck doctor --pool %[1]s=%[2]s --probe-dir %[1]s=%[3]s`. In the daemon's container, the directory must be a volume that the pool mounts "+
+			"at the same path, and that only the daemon can write to or that has the sticky bit. Otherwise, the pool's error log has the reason.",
+			p.address, p.user.Name, suggestedProbeDir+p.user.Name), unchecked, p.err)
 		return
 	case errors.Is(p.err, fs.ErrPermission):
 		begin("probe").skip(fmt.Sprintf("Run coatcheck doctor as root, and let the pool's user connect: set listen.owner = %s in the pool's configuration, "+
@@ -210,7 +216,8 @@ func (p *pool) checkSocket(c check, options Options) {
 func (p *pool) suggestAccess(socket string) string {
 	info, err := os.Stat(socket)
 	if err != nil || !slices.Contains(p.daemonSockets, socket) {
-		return "Check that the pool's settings, such as coatcheck.socket, name a socket of the daemon that is meant for this site."
+		return "Check that the pool's settings, such as coatcheck.socket, name a socket of the daemon that is meant for this site, " +
+			"and that SELinux does not deny the connection."
 	}
 	for directory := filepath.Dir(socket); directory != filepath.Dir(directory); directory = filepath.Dir(directory) {
 		if info, err := os.Stat(directory); err == nil && !p.user.IsPermitted(info, account.Search) {
@@ -218,18 +225,25 @@ func (p *pool) suggestAccess(socket string) string {
 		}
 	}
 	if p.user.IsPermitted(info, account.Write) {
-		return "The socket's mode permits access. Reload php-fpm if the user has just joined its group, or look for a denial by AppArmor, SELinux or an ACL."
+		return "The socket's mode permits access, so SELinux, AppArmor or an ACL may deny it. For SELinux, run `ausearch -m avc -ts recent`, " +
+			"and see /usr/share/doc/coatcheck/guides/install.md. If the user has only just joined the socket's group, restart php-fpm."
 	}
 	join := fmt.Sprintf("`usermod -aG %s %s` and restart php-fpm. To keep the site's values and locks apart, give it a tenant with its own socket instead.",
 		clientGroup, p.user.Name)
 	const groupWrite = 0o020
-	group, err := user.LookupGroupId(strconv.Itoa(int(info.Sys().(*syscall.Stat_t).Gid)))
-	if err == nil && group.Name == clientGroup && info.Mode()&groupWrite != 0 {
+	group, err := user.LookupGroup(clientGroup)
+	groupExists := err == nil
+	socketGID := strconv.Itoa(int(info.Sys().(*syscall.Stat_t).Gid))
+	if groupExists && group.Gid == socketGID && info.Mode()&groupWrite != 0 {
 		return "Run " + join
 	}
-	return fmt.Sprintf("If the socket is meant for this site, give it a dedicated group: run `groupadd --force --system %[1]s`, set socket_group = %[1]q and "+
+	fix := fmt.Sprintf("If the socket is meant for this site, give it a dedicated group: run `groupadd --force --system %[1]s`, set socket_group = %[1]q and "+
 		"socket_mode = \"0660\" in coatcheck.toml (group and mode for a tenant) and SocketGroup= with `systemctl edit coatcheck.socket`, "+
-		"and run `systemctl restart coatcheck.socket coatcheck.service`. Then run %s", clientGroup, join)
+		"and run `systemctl restart coatcheck.socket coatcheck.service`.", clientGroup)
+	if groupExists && p.user.IsMember(group) {
+		return fix
+	}
+	return fix + " Then run " + join
 }
 
 func (p *pool) checkVersion(c check) {

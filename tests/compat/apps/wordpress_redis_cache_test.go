@@ -256,7 +256,7 @@ func (w *wordpress) checkPermissionErrorFails() {
 	harness.Must(w.t, os.Chmod(w.Socket(), 0))
 	w.startPool(harness.NewDir(w.t)) // the old workers are already connected
 	w.directBrowsersToPool()
-	w.expectErrorPage("permission denied")
+	w.expectErrorPage("no access to the socket or its directory, or SELinux denies the connection")
 	harness.Must(w.t, os.Chmod(w.Socket(), info.Mode()))
 }
 

@@ -146,6 +146,7 @@ func TestDoctor_FindsBrokenPools(t *testing.T) {
 	r.expect("pool bait", "socket", "failed", "name a socket of the daemon")
 	r.expect("pool basedir", "probe", "skipped", "--probe-dir")
 	r.expect("pool jail", "probe", "skipped", "chroot")
+	r.expect("pool jail", "probe", "skipped", "Under PrivateTmp=, as on RHEL, run `install -d -o www-data ")
 	if n := d.Reporters()[0].Metric("coatcheck_sessions"); n != 0 {
 		t.Errorf("the probe left %v sessions behind", n)
 	}
@@ -153,6 +154,25 @@ func TestDoctor_FindsBrokenPools(t *testing.T) {
 		t.Errorf("php-fpm logged a password: %s", fpm.Log())
 	}
 	expectNoProbeFiles(t, jail+"/tmp")
+}
+
+// Only doctor sees the membership, so the worker is denied for no visible reason, as under SELinux.
+func TestDoctor_DoesNotTellMemberToJoinGroup(t *testing.T) {
+	t.Parallel()
+	check.RequireRoot(t, "replace /etc/group in a mount namespace")
+	d := harness.StartDaemon(t, "socket_group = '64003'\n[tenants.rootgroup]\nsocket = 'DIR/rootgroup'")
+	fpm := startPools(t, d, poolSection("rootgroup", "www-data", "php_admin_value[coatcheck.socket]="+d.Path("rootgroup")))
+	harness.Must(t, os.WriteFile(d.Path("group"), []byte("coatcheck-clients:x:64003:www-data\n"), 0o644))
+	withGroups := []string{"--mount", "sh", "-ec", `mount --bind "$0" /etc/group; exec "$@"`, d.Path("group")}
+
+	r := runCommand(t, exec.Command("unshare", append(withGroups, doctorCommand(d, fpm, "--json").Args...)...))
+	r.expect("pool fpm", "socket", "failed", "For SELinux, run `ausearch")
+	r.expect("pool rootgroup", "socket", "failed", `socket_group = "coatcheck-clients"`)
+	for _, f := range r.Findings {
+		if strings.Contains(f.Fix, "usermod") {
+			t.Errorf("%s: the fix adds the user to a group: %s", f.Subject, f.Fix)
+		}
+	}
 }
 
 func TestDoctor_ProbesInsideOpenBasedir(t *testing.T) {

@@ -570,8 +570,8 @@ final class Connection
         return "coatcheck at {$this->options->socket}: " . match (true) {
             in_array($errno, self::ENOENT, true) => 'no such socket; check that the daemon is running '
                 . '(coatcheck serve) and that the path is correct',
-            in_array($errno, self::PERMISSION_ERRORS, true) => 'permission denied; this user must be in the '
-                . "socket's group and have access to its directory",
+            in_array($errno, self::PERMISSION_ERRORS, true) => 'permission denied; either this user has no access to the socket '
+                . "or its directory, or SELinux denies the connection; check the socket's group and the audit log",
             in_array($errno, self::ECONNREFUSED, true) => 'connection refused; no daemon listens on this socket; '
                 . 'start it (coatcheck serve)',
             in_array($errno, self::EAGAIN, true) => sprintf(

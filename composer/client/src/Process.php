@@ -30,6 +30,23 @@ final class Process
         return PHP_SAPI === 'cli' || PHP_SAPI === 'phpdbg';
     }
 
+    /**
+     * Unlike the @ operator, hides warnings from the application's error handler, which may throw.
+     *
+     * @template T
+     * @param \Closure(): T $operation must not yield, because coroutines share the error handler
+     * @return T
+     */
+    public static function suppressWarnings(\Closure $operation): mixed
+    {
+        set_error_handler(static fn (): bool => true);
+        try {
+            return $operation();
+        } finally {
+            restore_error_handler();
+        }
+    }
+
     /** Writes to PHP's error log, if the host allows it, without calling the application's error handler. */
     public static function logError(string $message): void
     {

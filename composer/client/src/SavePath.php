@@ -4,6 +4,8 @@ declare(strict_types=1);
 
 namespace Coatcheck\Client;
 
+use Coatcheck\Client\Transport\UnixSocket;
+
 /**
  * Interprets a session.save_path in the format of the files handler. The extension (save_path.c)
  * and the CLI (migrate/savepath.go) implement the same rule.
@@ -14,6 +16,9 @@ final class SavePath
 {
     /** The session.save_path that Debian and Ubuntu compile into PHP. */
     private const DEFAULT_DIRECTORY = '/var/lib/php/sessions';
+
+    /** The errno value on Linux and BSD. */
+    private const ENOTDIR = 20;
 
     /**
      * Returns the canonical directory that names the session namespace.
@@ -35,7 +40,7 @@ final class SavePath
         if (strlen($path) >= PHP_MAXPATHLEN) {
             return null;
         }
-        return self::suppressWarnings(static function () use ($path): ?string {
+        return Process::suppressWarnings(static function () use ($path): ?string {
             $directory = self::resolvePath($path);
             return $directory === self::resolvePath(self::DEFAULT_DIRECTORY) ? '' : $directory;
         });
@@ -44,9 +49,24 @@ final class SavePath
     /** Reports whether the save path is the absolute path of an existing Unix socket. */
     public static function isSocket(string $savePath): bool
     {
-        return str_starts_with($savePath, '/') && self::suppressWarnings(
-            static fn (): bool => filetype(realpath($savePath) ?: $savePath) === 'socket',
-        );
+        if (!str_starts_with($savePath, '/')) {
+            return false;
+        }
+        $type = Process::suppressWarnings(static fn () => filetype(realpath($savePath) ?: $savePath));
+        return $type === false ? self::isHiddenSocket($savePath) : $type === 'socket';
+    }
+
+    /**
+     * open_basedir hides a file's type, but does not apply to connections. An attempt to connect to a
+     * name below the path tells a directory from a socket, even while no daemon listens on it.
+     */
+    private static function isHiddenSocket(string $path): bool
+    {
+        if ((string) ini_get('open_basedir') === '' || !function_exists('stream_socket_client')) {
+            return false;
+        }
+        UnixSocket::connect("$path/-", timeoutSeconds: 1.0, errno: $errno);
+        return $errno === self::ENOTDIR;
     }
 
     /**
@@ -68,16 +88,5 @@ final class SavePath
             '..' => dirname($parent),
             default => rtrim($parent, '/') . '/' . basename($path),
         };
-    }
-
-    /** Unlike the @ operator, hides open_basedir warnings from the application's error handler. */
-    private static function suppressWarnings(\Closure $operation): mixed
-    {
-        set_error_handler(static fn (): bool => true);
-        try {
-            return $operation();
-        } finally {
-            restore_error_handler();
-        }
     }
 }

@@ -70,7 +70,7 @@ func TestAgent_ServesBothHandlers(t *testing.T) {
 // copyPackages copies the Composer packages to where the pool's user can read them, and returns the
 // value for a script's packages parameter.
 func (s *site) copyPackages() string {
-	packages := s.Path("packages-" + rand.Text())
+	packages := s.Path("packages/" + rand.Text())
 	harness.CopyPackages(s.t, packages)
 	return packages
 }

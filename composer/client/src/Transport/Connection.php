@@ -54,6 +54,12 @@ final class Connection
     private const EINTR = [4];
     private const EAGAIN = [11, 35];
 
+    /**
+     * @var array<string, Deadline> when to stop waiting, for each hidden socket that refuses connections.
+     *     It is static so that a PHP request waits only once, however many connections it has.
+     */
+    private static array $restartDeadlines = [];
+
     /** The daemon's frame size limit in bytes; null until the handshake reports it. */
     public ?int $maxFrame = null;
 
@@ -185,15 +191,15 @@ final class Connection
      */
     public function open(): void
     {
-        $address = "unix://{$this->options->socket}";
         $deadline = Deadline::in($this->options->connectTimeoutSeconds);
         while (true) {
-            $stream = @stream_socket_client($address, $errno, $errorMessage, $this->options->connectTimeoutSeconds);
+            $stream = UnixSocket::connect($this->options->socket, $this->options->connectTimeoutSeconds, $errno, $errorMessage);
             if ($stream !== false) {
+                unset(self::$restartDeadlines[$this->options->socket]);
                 $this->adoptStream($stream);
                 return;
             }
-            $awaitsRestart = !$this->options->failsFast && in_array($errno, self::ECONNREFUSED, true) && $this->wasRecentlyAlive();
+            $awaitsRestart = !$this->options->failsFast && in_array($errno, self::ECONNREFUSED, true) && $this->mayBeRestarting();
             // systemd's RuntimeDirectory= removes the socket while a service restarts
             $isTransient = in_array($errno, [...self::EAGAIN, ...self::EINTR], true)
                 || ($this->wasConnected && in_array($errno, self::ENOENT, true));
@@ -240,11 +246,19 @@ final class Connection
         }
     }
 
-    /** A running daemon updates its socket's mtime twice per second. */
-    private function wasRecentlyAlive(): bool
+    /**
+     * A running daemon updates its socket's mtime twice per second. If open_basedir hides that, every
+     * outage counts as a restart until the connect timeout has passed.
+     */
+    private function mayBeRestarting(): bool
     {
-        clearstatcache(true, $this->options->socket);
-        return time() - (int) @filemtime($this->options->socket) < self::RESTART_WINDOW_SECONDS;
+        $socket = $this->options->socket;
+        $touchedAt = UnixSocket::readModificationTime($socket);
+        if ($touchedAt !== false) {
+            return time() - $touchedAt < self::RESTART_WINDOW_SECONDS;
+        }
+        self::$restartDeadlines[$socket] ??= Deadline::in($this->options->connectTimeoutSeconds);
+        return !self::$restartDeadlines[$socket]->hasExpired();
     }
 
     /** Closes the connection without sending anything. */
@@ -292,7 +306,7 @@ final class Connection
     {
         if (!$this->isHooked && strlen($this->writeBuffer) <= self::WRITE_CHUNK_BYTES) {
             $this->applyDeadline($deadline);
-            $sent = (int) @fwrite($this->stream, $this->writeBuffer);
+            $sent = (int) UnixSocket::write($this->stream, $this->writeBuffer);
             $this->writeBuffer = substr($this->writeBuffer, $sent);
         } else {
             $this->sendWhileReceiving($maxFrameBytes, $deadline);
@@ -532,7 +546,7 @@ final class Connection
      */
     private function writeWithoutBlocking(string $bytes): int|false
     {
-        return $this->isHooked ? Coroutine::write($this->stream, $bytes) : @fwrite($this->stream, $bytes);
+        return $this->isHooked ? Coroutine::write($this->stream, $bytes) : UnixSocket::write($this->stream, $bytes);
     }
 
     /** Waits until the stream is readable. May return early. */

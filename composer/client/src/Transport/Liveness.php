@@ -182,12 +182,12 @@ final class Liveness
         if ($this->id !== 0 || !self::isSupported()) {
             return;
         }
-        $stream = @stream_socket_client("unix://$options->socket", timeout: $options->connectTimeoutSeconds);
+        $stream = UnixSocket::connect($options->socket, $options->connectTimeoutSeconds);
         if ($stream === false) {
             return;
         }
         stream_set_blocking($stream, false);
-        @fwrite($stream, StreamTransport::encodeHello(1, ['liveness' => 0, 'lock_liveness' => true]));
+        UnixSocket::write($stream, StreamTransport::encodeHello(1, ['liveness' => 0, 'lock_liveness' => true]));
         @stream_socket_shutdown($stream, STREAM_SHUT_WR); // so that it does not occupy a connection slot
         $id = $this->decodeId($this->peekResponse($stream, Deadline::in($options->timeoutSeconds)));
         /** @psalm-suppress RedundantCondition another coroutine may have been faster */

@@ -51,7 +51,7 @@ func PreflightReload(cfg config.Config, pid int, log *slog.Logger) error {
 	}
 	running, err := inspectPredecessor(pid)
 	if err != nil {
-		return fmt.Errorf("inspect the running daemon (a restart skips this check): %w", err)
+		return fmt.Errorf("inspect the running daemon (stopping and starting it skips this check): %w", err)
 	}
 	errs := []error{checkListeners(cfg, running), checkLivenessFiles(cfg)}
 	if hasJournal(cfg) && !running.hasOpen(journal.LockPath(cfg.Data)) {

@@ -154,8 +154,7 @@ func applyPermissions(tempPath string, perms SocketPermissions) error {
 			return err
 		}
 		if err := os.Lchown(tempPath, -1, gid); err != nil {
-			return fmt.Errorf("%w: to set the group to %s, the daemon (UID %d) must be root or a member of the group: %w",
-				errChown, perms.Group, os.Geteuid(), errors.Unwrap(err))
+			return groupError(perms.Group, err)
 		}
 	}
 	err := platform.ChmodSocket(tempPath, perms.Mode)
@@ -168,6 +167,16 @@ func applyPermissions(tempPath string, perms SocketPermissions) error {
 func ownerError(owner string, cause error) error {
 	return fmt.Errorf("%w: only root can set the owner to %s, but the daemon runs as UID %d: %w",
 		errChown, owner, os.Geteuid(), errors.Unwrap(cause))
+}
+
+func groupError(group string, cause error) error {
+	uid := os.Geteuid()
+	fix := "start it with that supplementary group" // in a container, the user may have no name
+	if u, err := user.LookupId(strconv.Itoa(uid)); err == nil {
+		fix = fmt.Sprintf("run `usermod -aG %[1]s %[2]s` (on Alpine, `addgroup %[2]s %[1]s`) and restart it", group, u.Username)
+	}
+	return fmt.Errorf("%w to group %s: %w; the daemon (UID %d) must be a member of the group, so %s",
+		errChown, group, errors.Unwrap(cause), uid, fix)
 }
 
 func lookupUID(name string) (int, error) {

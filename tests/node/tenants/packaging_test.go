@@ -47,3 +47,25 @@ func TestPackagedSettings_GrantOnlyDedicatedGroupSocketAccess(t *testing.T) {
 		}
 	}
 }
+
+// Unlike systemd, OpenRC grants no CAP_CHOWN.
+func TestTenantSocket_UnprivilegedDaemonMustJoinGroup(t *testing.T) {
+	harness.SkipAgentRun(t, "the daemon fails before any client can connect")
+	check.RequireRoot(t, "switch users")
+	const nobody = 65534
+	const asNobody = "setpriv --reuid=65534 --regid=65534 --pdeathsig=keep "
+	d := harness.NewDaemon(t, "[tenants.shop]\nsocket = 'DIR/shop'\ngroup = 'www-data'")
+	harness.Must(t, os.Chown(d.Dir, nobody, nobody))
+	d.Wrapper = strings.Fields(asNobody + "--clear-groups")
+	log := d.MustFailToStart()
+	for _, fix := range []string{"usermod -aG www-data nobody", "addgroup nobody www-data"} {
+		if !strings.Contains(log, fix) {
+			t.Errorf("the error does not suggest %q: %s", fix, log)
+		}
+	}
+
+	d.Wrapper = strings.Fields(asNobody + "--groups=www-data")
+	d.Start()
+	d.AwaitLog("msg=ready")
+	d.Dial("shop").MustCall("server.ping")
+}

@@ -21,9 +21,9 @@ import (
 // clientGroup is the group that the packages create for the socket. It grants nothing else.
 const clientGroup = "coatcheck-clients"
 
-// suggestedProbeDir is followed by a user's name. Only root can write to its parent, and SELinux lets
-// php-fpm read it.
-const suggestedProbeDir = "/opt/coatcheck-probe-"
+// suggestedProbeDir is followed by a user's name. SELinux lets php-fpm read it. A site may own its
+// parent, so the suggested commands follow no symlink.
+const suggestedProbeDir = "/var/www/coatcheck-doctor-"
 
 func checkPools(ctx context.Context, r *Report, options Options, sockets []string) {
 	var pools []*pool
@@ -59,7 +59,7 @@ func (p *pool) check(r *Report, options Options, namespaces map[namespace][]*poo
 	switch {
 	case errors.Is(p.err, errProbeRejected):
 		begin("probe").skip(fmt.Sprintf("Pass --probe-dir %[1]s=DIRECTORY, with a directory that the pool's user can write to and no other site controls, and that "+
-			"the pool sees despite open_basedir, chroot and PrivateTmp=. Under PrivateTmp=, as on RHEL, run `install -d -o %[2]s %[3]s` and then "+
+			"the pool sees despite open_basedir, chroot and PrivateTmp=. Under PrivateTmp=, as on RHEL, run `mkdir %[3]s && chown -h %[2]s %[3]s` and then "+
 			"`coatcheck doctor --pool %[1]s=%[2]s --probe-dir %[1]s=%[3]s`. In the daemon's container, the directory must be a volume that the pool mounts "+
 			"at the same path, and that only the daemon can write to or that has the sticky bit. Otherwise, the pool's error log has the reason.",
 			p.address, p.user.Name, suggestedProbeDir+p.user.Name), unchecked, p.err)
@@ -97,7 +97,7 @@ func fixInPool(setting, value string) string {
 
 func (p *pool) checkHandler(c check) {
 	s := p.settings
-	const fixLoad = "Install php-coatcheck or add extension = coatcheck.so to php.ini, and restart php-fpm."
+	const fixLoad = "Install php-coatcheck or put extension = coatcheck.so in 50-coatcheck.ini in PHP's conf.d directory (/etc/php.d on RHEL), and restart php-fpm."
 	switch {
 	case s.usesExtension():
 		c.pass("session.save_handler is %s", s.Handler)

@@ -146,7 +146,7 @@ func TestDoctor_FindsBrokenPools(t *testing.T) {
 	r.expect("pool bait", "socket", "failed", "name a socket of the daemon")
 	r.expect("pool basedir", "probe", "skipped", "--probe-dir")
 	r.expect("pool jail", "probe", "skipped", "chroot")
-	r.expect("pool jail", "probe", "skipped", "Under PrivateTmp=, as on RHEL, run `install -d -o www-data ")
+	r.expect("pool jail", "probe", "skipped", "Under PrivateTmp=, as on RHEL, run `mkdir /var/www/")
 	if n := d.Reporters()[0].Metric("coatcheck_sessions"); n != 0 {
 		t.Errorf("the probe left %v sessions behind", n)
 	}
@@ -204,7 +204,7 @@ func TestDoctor_FindsMissingExtension(t *testing.T) {
 	d := harness.StartDaemon(t, harness.SocketGroupSetting())
 	for _, handler := range []string{"coatcheck", "coatcheck_migration"} {
 		fpm := startFPM(t, harness.NewDir(t), []string{"session.save_handler=" + handler})
-		runDoctor(t, d, fpm).expect("pool fpm", "handler", "failed", "Install php-coatcheck")
+		runDoctor(t, d, fpm).expect("pool fpm", "handler", "failed", "50-coatcheck.ini in PHP's conf.d")
 	}
 }
 

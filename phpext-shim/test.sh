@@ -52,8 +52,14 @@ fi
 
 # PCRE's JIT deliberately reads past the subject, which Valgrind would report.
 [ -z "$valgrind" ] || set -- -m -d pcre.jit=0 "$@"
+set -- -d "extension=$COATCHECK_EXTENSION" "$@"
+# Where session is a shared module, as on Alpine, it must be loaded first.
+if ! "$php" -n --ri session >/dev/null; then
+	set -- -d extension=session "$@"
+	export COATCHECK_TEST_SHARED_SESSION=1
+fi
 TEST_PHP_EXECUTABLE=$(command -v "$php") NO_INTERACTION=1 TEST_TIMEOUT=$((COATCHECK_TEST_TIMEOUT_S * 5)) \
-	"$php" -n "$work/run-tests.php" -n -d "extension=$COATCHECK_EXTENSION" -q -j"${JOBS:-4}" -g FAIL,BORK,LEAK,SKIP --show-diff "$@" &
+	"$php" -n "$work/run-tests.php" -n -q -j"${JOBS:-4}" -g FAIL,BORK,LEAK,SKIP --show-diff "$@" &
 runner=$!
 trap 'kill "$runner"; exit 130' HUP INT TERM
 wait "$runner"

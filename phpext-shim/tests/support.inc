@@ -205,7 +205,11 @@ final class Worker
 function php_command(array $ini = []): array
 {
     $ini += ini_for_sessions() + ['display_errors' => '1', 'html_errors' => '0', 'error_log' => '/dev/stdout'];
-    $command = [getenv('TEST_PHP_EXECUTABLE'), '-n', '-d', 'extension=' . getenv('COATCHECK_EXTENSION')];
+    $command = [getenv('TEST_PHP_EXECUTABLE'), '-n'];
+    if (getenv('COATCHECK_TEST_SHARED_SESSION')) {
+        array_push($command, '-d', 'extension=session');
+    }
+    array_push($command, '-d', 'extension=' . getenv('COATCHECK_EXTENSION'));
     if (getenv('COATCHECK_TEST_XDEBUG')) {
         $ini += ['zend_extension' => 'xdebug', 'xdebug.mode' => 'develop,coverage,profile,trace', 'xdebug.start_with_request' => 'yes'];
     }

@@ -4,8 +4,8 @@
 #   tools/ci/matrix/guest.sh PROGRAMS SUITE...
 #
 # PROGRAMS is the path of PHP's programs, with %s in place of their names. A suite is phpt, xdebug,
-# frankenphp or a package under composer/. Exits with status 1 if any suite fails or runs no test,
-# and writes two tab-separated files:
+# frankenphp, openrc or a package under composer/. Exits with status 1 if any suite fails or runs no
+# test, and writes two tab-separated files:
 #
 #   versions    PHP, Laravel, Symfony, WordPress, PHPUnit; `-` if no suite uses it
 #   results     for each suite and mode: suite, mode, result, tests run, tests skipped, seconds
@@ -37,6 +37,7 @@ select_php() {
         }
         ln -s "$path" "/tmp/bin/$name"
     done
+    [[ $(php-config --configure-options) != *linux-musl* ]] || export CC=musl-gcc
     # conda-forge builds PHP 8.1 without intl and mbstring. The suites work with the polyfills, but
     # PHPUnit's own launcher insists on mbstring.
     php -r 'exit((int) !extension_loaded("mbstring"));' || install -m 755 /dev/stdin /tmp/bin/phpunit <<'PHP'
@@ -94,7 +95,16 @@ run_frankenphp() {
     [[ $result == passed ]]
 }
 
+run_openrc() {
+    local start=$SECONDS result=passed
+    printf -- '--- openrc\n'
+    tools/ci/matrix/openrc.sh || result=FAILED
+    append_row results openrc - "$result" 1 0 $((SECONDS - start))
+    [[ $result == passed ]]
+}
+
 package_suites=${suites/ phpt / }
+package_suites=${package_suites/ openrc / }
 package_suites=${package_suites/ xdebug / }
 read -ra packages <<<"${package_suites/ frankenphp / }"
 select_php
@@ -113,4 +123,5 @@ failed=0
 [[ $suites != *' xdebug '* ]] || COATCHECK_TEST_XDEBUG=1 run_phpt xdebug phpext-shim/tests/migration_*.phpt || failed=1
 ((${#packages[@]} == 0)) || COATCHECK_TEST_RESULTS=$PWD/results tests/compat/packages/run.sh "${packages[@]}" || failed=1
 [[ $suites != *' frankenphp '* ]] || run_frankenphp || failed=1
+[[ $suites != *' openrc '* ]] || run_openrc || failed=1
 exit "$failed"

@@ -14,7 +14,7 @@ set -euo pipefail
 cd "$(dirname "$0")/../../.."
 
 readonly COMMON_SUITES='phpt client session-handler laravel symfony wordpress'
-readonly SUITES="$COMMON_SUITES frankenphp xdebug"
+readonly SUITES="$COMMON_SUITES frankenphp openrc xdebug"
 
 # Columns: name, chroot, path of PHP's programs (%s is php, phpize, ...), PHP extensions that are
 # not installed for that PHP, suites. Every suite runs on every PHP version and with every framework
@@ -23,6 +23,7 @@ readonly ENVIRONMENTS="
 conda-8.1         bookworm      /opt/php-8.1/bin/%s  pcntl,redis,sodium,zlib   $COMMON_SUITES
 trixie            trixie        /usr/bin/%s          -                         $COMMON_SUITES xdebug
 zts               trixie        /opt/php-zts/bin/%s  redis                     phpt client frankenphp
+musl              trixie        /opt/php-musl/bin/%s redis                     phpt openrc
 sid               sid           /usr/bin/%s          pdo_sqlite                phpt laravel symfony wordpress
 conda-8.5         experimental  /opt/php-8.5/bin/%s  redis                     phpt client session-handler
 experimental-8.5  experimental  /usr/bin/%s8.5       redis                     phpt laravel symfony wordpress
@@ -40,11 +41,11 @@ readonly COMMON_PACKAGES="autoconf gcc libc6-dev make strace composer phpunit
     wordpress php mini-httpd php-cgi"
 readonly PHP_PACKAGES='php-dev php-mbstring php-redis php-xml redis-server'
 readonly DOCTRINE_PACKAGES='php-doctrine-orm php-sqlite3 php-symfony-doctrine-bridge'
-readonly ZTS_BUILD_PACKAGES='libxml2-dev pkgconf xz-utils zlib1g-dev'
+readonly PHP_BUILD_PACKAGES='libxml2-dev musl-tools pkgconf xz-utils zlib1g-dev'
 
 declare -rA PACKAGES=(
     [bookworm]="$COMMON_PACKAGES $(echo php-symfony-polyfill-{intl-grapheme,intl-normalizer,mbstring})"
-    [trixie]="$COMMON_PACKAGES $PHP_PACKAGES $DOCTRINE_PACKAGES $ZTS_BUILD_PACKAGES php-xdebug"
+    [trixie]="$COMMON_PACKAGES $PHP_PACKAGES $DOCTRINE_PACKAGES $PHP_BUILD_PACKAGES openrc php-xdebug"
     [sid]="$COMMON_PACKAGES $PHP_PACKAGES"
     [experimental]="$SYMFONY_PACKAGES php-mockery $(echo php8.{5,6}-{cgi,cli,dev,mbstring,xml})"
 )
@@ -148,12 +149,12 @@ prepare_conda_php() {
     printf 'include_path = .:/usr/share/php\n' >"$directory/lib/php.ini"
 }
 
-# prepare_zts_php ROOT PREFIX builds thread-safe PHP.
-prepare_zts_php() {
+# build_php ROOT PREFIX VARIANT builds PHP from source, unless it is already installed.
+build_php() {
     [[ ! -f $cache/$1$2/lib/php.ini ]] || return 0
-    log "$1: building thread-safe PHP (this takes a few minutes)"
-    run_in_chroot "$1" "$PWD/tools/ci/matrix" host /coatcheck/build-zts.sh "$2" >"$work/zts.log" 2>&1 ||
-        die "cannot build thread-safe PHP: $(tail -n 20 "$work/zts.log")"
+    log "$1: building PHP for $3 (this takes a few minutes)"
+    run_in_chroot "$1" "$PWD/tools/ci/matrix" host /coatcheck/build-php.sh "$3" "$2" >"$work/php.log" 2>&1 ||
+        die "cannot build PHP for $3: $(tail -n 20 "$work/php.log")"
 }
 
 # build_frankenphp_suite ROOT PREFIX DIRECTORY builds the server, for the PHP in PREFIX, and its tests.
@@ -203,7 +204,7 @@ main() {
         flock 9 # concurrent runs share the cache
         prepare_chroot "$root"
         [[ $name != conda-* ]] || prepare_conda_php "$root" "${programs%/bin/*}"
-        [[ $name != zts ]] || prepare_zts_php "$root" "${programs%/bin/*}"
+        ! contains 'zts musl' "$name" || build_php "$root" "${programs%/bin/*}" "$name"
         copy_checkout "$work/$name"
         if contains "$suites" frankenphp; then
             [[ $name == zts ]] || die 'the frankenphp suite runs only in the zts environment'

@@ -3,7 +3,7 @@
 // Package kubernetes tests the Helm chart; run it with `make test SUITE=kubernetes`.
 //
 // The control plane, the kubelets and the pods are real. If the host cannot run nodes, only the checks
-// of the control plane remain.
+// of the control plane remain, and in CI the suite fails.
 package kubernetes
 
 import (
@@ -15,6 +15,7 @@ import (
 	"os/exec"
 	"os/signal"
 	"path/filepath"
+	"strings"
 	"syscall"
 	"testing"
 	"time"
@@ -92,6 +93,21 @@ func preparePods(ctx context.Context, images string) (obstacle string, err error
 		return "", fmt.Errorf("build the images: %w", err)
 	}
 	return "", nil
+}
+
+// The nightly job sees only the exit status, whereas a contributor reads the list of skipped tests.
+func TestSuite_FailsInCIWithoutPods(t *testing.T) {
+	dir := t.TempDir()
+	writeFile(t, filepath.Join(dir, "catatonit"), "#!/bin/sh\nexit 1\n", 0o755) // makes isolate.sh fail
+	for ci, wantStatus := range map[string]int{"": 0, "true": 1} {
+		suite := exec.Command(os.Args[0], "-test.v", "-test.run=^TestPods_FollowGuide$")
+		suite.Env = append(os.Environ(), "CI="+ci, "PATH="+dir+":"+os.Getenv("PATH"),
+			isolatedVariable+"=", "COATCHECK_TEST_SKIPS=")
+		output, err := suite.CombinedOutput()
+		if suite.ProcessState.ExitCode() != wantStatus || !strings.Contains(string(output), "the pods were not run") {
+			t.Errorf("with CI=%q, the suite ended with %v, want status %d and the reason:\n%s", ci, err, wantStatus, output)
+		}
+	}
 }
 
 // newAttachedCommand returns a command that shares our output, and can clean up if ctx is canceled.

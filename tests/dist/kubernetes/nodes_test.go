@@ -42,7 +42,7 @@ func podSubnet(number int) string { return fmt.Sprintf("10.244.%d.0/24", number)
 
 func startCluster(t *testing.T) *cluster {
 	if obstacle := os.Getenv(noPodsVariable); obstacle != "" {
-		check.SkipAsNotRun(t, "the pods were not run: "+obstacle)
+		check.SkipUnlessCI(t, "the pods were not run: "+obstacle)
 	}
 	c := &cluster{controlPlane: startControlPlane(t, "*,-serviceaccount"), nodes: map[int]*harness.Process{}, suite: t}
 	// The guide's commands run in a checkout, and write their files there.

@@ -12,20 +12,14 @@ import (
 )
 
 // SkipUnlessCI skips a test whose prerequisite is unavailable. In CI it fails the test instead.
+//
+// go test does not mention skipped tests, so the reason is also appended to the file that
+// COATCHECK_TEST_SKIPS names, which tools/ci/test.sh summarizes.
 func SkipUnlessCI(t testing.TB, reason string) {
 	t.Helper()
 	if os.Getenv("CI") != "" {
 		t.Fatal(reason)
 	}
-	SkipAsNotRun(t, reason)
-}
-
-// SkipAsNotRun skips a test that this host cannot run, whatever is installed on it.
-//
-// go test does not mention skipped tests, so the reason is also appended to the file that
-// COATCHECK_TEST_SKIPS names, which tools/ci/test.sh summarizes.
-func SkipAsNotRun(t testing.TB, reason string) {
-	t.Helper()
 	if path := os.Getenv("COATCHECK_TEST_SKIPS"); path != "" {
 		file, err := os.OpenFile(path, os.O_APPEND|os.O_CREATE|os.O_WRONLY, 0o600)
 		Must(t, err)

@@ -49,7 +49,7 @@ jobs:
           mkdir /sys/fs/cgroup/job
           mapfile -t pids </sys/fs/cgroup/cgroup.procs
           for pid in "${pids[@]}"; do echo "$pid" >/sys/fs/cgroup/job/cgroup.procs || [ ! -e "/proc/$pid" ]; done
-          echo '+cpu +memory +pids' >/sys/fs/cgroup/cgroup.subtree_control
+          echo '+cpu +cpuset +memory +pids' >/sys/fs/cgroup/cgroup.subtree_control
       - if: contains(fromJSON('["test SUITE=matrix", "test SUITE=kubernetes", "test SUITE=portable"]'), inputs.target)
         uses: mamba-org/setup-micromamba@v2
         with:

@@ -73,6 +73,9 @@ stage_daemon() {
     if [[ $2 == deb ]]; then
         mv "$tree"/usr/share/zsh/{site-functions,vendor-completions}
     fi
+    if [[ $2 == rpm || $2 == tar ]]; then
+        install -Dm 0644 -t "$tree/usr/share/selinux/packages" tools/packaging/selinux/coatcheck.cil
+    fi
     if [[ $2 != apk ]]; then
         install -Dm 0644 -t "$tree/usr/lib/systemd/system" tools/packaging/systemd/coatcheck.{service,socket}
         install -Dm 0644 tools/packaging/systemd/coatcheck.sysusers "$tree/usr/lib/sysusers.d/coatcheck.conf"

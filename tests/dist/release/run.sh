@@ -34,6 +34,9 @@ check_daemon() {
     diff -r --exclude copyright --exclude php.ini.example -I 'php.ini.example)' docs "$root/usr/share/doc/coatcheck"
     tests/dist/check-licenses.sh "$root/usr/bin/coatcheck" "$root/usr/share/doc/coatcheck/copyright"
     cmp php.ini.example "$root/usr/share/doc/coatcheck/php.ini.example"
+    if [[ $1 == rpm || $1 == tar ]]; then
+        cmp tools/packaging/selinux/coatcheck.cil "$root/usr/share/selinux/packages/coatcheck.cil"
+    fi
     if [[ $1 == apk ]]; then
         [[ -x $root/etc/init.d/coatcheck && ! -e $root/usr/lib/systemd ]] || die 'apk: want an OpenRC service and no units'
     else

@@ -30,7 +30,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        suite: [race, memory, browser, full, portable]
+        suite: [race, memory, browser, full, portable, selinux]
     uses: ./.github/workflows/make.yml
     with:
       target: test SUITE=${{ matrix.suite }}

@@ -41,6 +41,7 @@ readonly GATE_TABLE='
 lint           repository
 race           daemon
 deb            daemon extension packages packaging
+selinux        daemon extension packages packaging
 release        daemon extension packages packaging
 browser        daemon extension packaging
 apps           daemon extension packages

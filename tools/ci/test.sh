@@ -39,6 +39,7 @@ portable       test,portable    the fallbacks for macOS, and cross-compilation
 arm64          arm64            the arm64 daemon and extension under emulation (needs root)
 fresh          -                the README on minimal Debian 12 and 13 systems (needs root; 45 minutes)
 deb            -                the packages and the operator guides in a booted Debian (needs root; 5 minutes)
+selinux        selinux          the RPM package and its guide under SELinux, in an emulated machine (needs root; 10 minutes)
 release        test,release     the release artifacts, and the framework guides with Composer (needs root)
 kubernetes     kubernetes       the Helm chart and its guide in real pods (needs root; 10 minutes, and the images)
 docker         -                the images and both Compose files (needs root)
@@ -205,6 +206,7 @@ run_portable() { tools/ci/portable.sh; }
 run_arm64() { tests/dist/arm64/run.sh; }
 run_fresh() { tests/dist/fresh/run.sh; }
 run_deb() { tests/dist/deb/run.sh; }
+run_selinux() { tests/dist/selinux/run.sh ${TEST:+"$TEST"}; }
 run_release() { tools/packaging/build.sh release && tests/dist/release/run.sh; }
 run_docker() { COATCHECK_DOCKER_TEST=1 docker/test.sh; }
 run_soak() { go_test -tags soak -timeout 0 -count=1 -v ./tests/soak; }

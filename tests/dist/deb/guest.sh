@@ -24,25 +24,10 @@ request_account() { curl -fsS --max-time 60 -b cookies -c cookies "http://127.0.
 
 assert_logged_in() { assert_equal "the user $1" "$(request_account show)" "$user"; }
 
-# print_code_block PAGE HEADING N prints the Nth indented or `sh` code block under a heading.
-print_code_block() {
-    awk -v heading="$2" -v wanted="$3" '
-        /^```/ { fenced = !fenced; shell = fenced && $0 == "```sh"; count += section && shell; next }
-        fenced { if (section && shell && count == wanted) print; next }
-        /^#/ { section = $0 == heading }
-        /^    / && (indented || previous == "") {
-            count += section && !indented
-            indented = 1
-            if (section && count == wanted) print substr($0, 5)
-        }
-        !/^    / { indented = 0 }
-        { previous = $0 }' "docs/$1"
-}
-
 # run_guide PAGE HEADING N runs a code block verbatim.
 run_guide() {
     local commands
-    commands=$(print_code_block "$@")
+    commands=$(./print-code-block.sh "$@")
     [[ -n $commands ]] || die "$1 has no code block $3 under \"$2\""
     timeout 120 bash -euo pipefail -c "$commands" >guide.log 2>&1 || die "$1: $commands: $(tail -n 20 guide.log)"
 }

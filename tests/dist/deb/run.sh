@@ -67,7 +67,7 @@ main() {
     mkdir -p "$work"/root/test/{initial,upgrade}
     cp dist/*.deb "$work/root/test/initial/"
     build_upgrade_packages "$work/root/test/upgrade"
-    cp -r tests/dist/deb/guest.sh docs "$work/root/test/"
+    cp -r tests/dist/{deb/guest.sh,print-code-block.sh} docs "$work/root/test/"
     cp tests/dist/deb/guest.service "$work/root/etc/systemd/system/coatcheck-test.service"
     # The guides name the PHP version of Debian 12, and tell readers to substitute theirs.
     sed -i "s/8\.2\b/$php/g" "$work"/root/test/{guest.sh,docs/*.md,docs/guides/*.md} \

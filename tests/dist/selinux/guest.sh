@@ -286,7 +286,7 @@ test_timers() {
         php -n -r 'preg_match("/a+/", "a"); exit(error_get_last() === null ? 0 : 1);'
     run_from_timer root root coatcheck lock run job -- runuser -u apache -- sh -c 'id -Z >/var/www/jobs/direct'
     assert_contains "the job's domain" "$(</var/www/jobs/direct)" :coatcheck_t:
-    run_from_timer systemctl root coatcheck lock run job -- systemctl start php-fpm
+    run_from_timer systemctl root coatcheck lock run job -- sh -ec 'systemctl daemon-reload; systemctl start php-fpm'
 
     run_from_timer control root sh -c 'id -Z >/var/www/jobs/control'
     run_from_timer shell root sh -c 'exec coatcheck lock run job -- id -Z >/var/www/jobs/shell'

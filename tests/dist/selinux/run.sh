@@ -9,7 +9,7 @@
 set -euo pipefail
 cd "$(dirname "$0")/../../.."
 
-readonly SCENARIOS=(enforcing disabled)
+readonly SCENARIOS=(enforcing disabled cgroup-v2)
 
 die() {
     printf 'test-selinux: %s\n' "$1" >&2
@@ -40,6 +40,7 @@ start_scenario() {
             stage_packages
             tools/ci/vm/run.sh "$work/test" ./guest.sh disabled &
             ;;
+        cgroup-v2) tools/ci/vm/run.sh tests/dist/kubernetes ./test-cgroup-v2.sh & ;;
         *) die "unknown scenario: $1 (available: ${SCENARIOS[*]})" ;;
     esac
 }

@@ -24,7 +24,7 @@ function usleep(int $microseconds): void
 
 function pause_until_unlinked(string $path): void
 {
-    touch($path);
+    file_put_contents($path, ''); // touch() would fail if the file were unlinked before it has set the time
     while (file_exists($path)) {
         \usleep(1000);
         clearstatcache();

@@ -192,7 +192,7 @@ final class ApplicationTest extends TestCase
         $this->request('laptop', '/public/set', ['set' => ['cart' => '1']]);
         $resume = self::$directory . '/resume';
         $slow = $this->startRequest('laptop', '/public/set', ['set' => ['seen' => '1'], 'until' => $resume]);
-        Daemon::eventually('the request has read the session', static fn () => file_exists(self::$directory . '/started'));
+        Daemon::eventually('the request has read the session', static fn () => file_exists("$resume.awaited"));
         $this->request('laptop', '/shop/logout');
         touch($resume);
         $slow->wait();
@@ -361,10 +361,8 @@ final class ApplicationTest extends TestCase
     /** Starts a request that has read its session, and changes it once the barrier file exists. */
     private function startPausedRequest(string $browser, string $barrier): CgiRequest
     {
-        (new Filesystem())->remove(self::$directory . '/started');
         $request = $this->startRequest($browser, '/public/set', ['until' => $barrier, 'set' => ['cart' => 1]]);
-        Daemon::eventually('the request pauses', static fn () => file_exists(self::$directory . '/started'));
-        unlink(self::$directory . '/started');
+        Daemon::eventually('the request pauses', static fn () => file_exists("$barrier.awaited"));
         return $request;
     }
 

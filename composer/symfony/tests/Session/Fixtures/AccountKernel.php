@@ -58,7 +58,7 @@ final class AccountKernel extends Kernel
     {
         $request->getSession()->start();
         if ($request->query->has('until')) {
-            touch("$this->directory/started");
+            touch($request->query->get('until') . '.awaited');
             while (!file_exists($request->query->get('until'))) {
                 usleep(1000);
             }

@@ -41,8 +41,8 @@ type CallFunc func(ctx context.Context, to uint64, request []byte) ([]byte, erro
 // A server that receives a forwarded command executes or rejects it. Rejected commands are retried
 // against the current leader until the request times out; there is no fallback to local execution.
 // A command whose response was lost is retried only if it is idempotent or has a request ID, and
-// its outcome is reported as unknown unless the retry is conclusive. Once a group is known to have
-// no quorum, its commands fail immediately with [command.ErrNoQuorum].
+// its outcome is reported as unknown unless a leader responds to the retry. Once a group is known to
+// have no quorum, its commands fail immediately with [command.ErrNoQuorum].
 //
 // A mutation is not executed after its deadline, or after a later attempt or request from this node
 // has reached its group, even if its outcome was reported as unknown.

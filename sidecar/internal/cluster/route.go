@@ -33,10 +33,8 @@ func (ex *Executor) executeWithRetry(ctx context.Context, c command.Command) (co
 		changed := ex.routes.Changed()
 		r, err := ex.dispatchCommand(ctx, ex.routes.Route(group), c, deadline)
 		switch {
-		case err == nil && (unknownErr == nil || isConclusive(c, r)):
-			return r, nil
 		case err == nil:
-			return command.Result{}, unknownErr
+			return r, nil
 		case errors.Is(err, command.ErrOutcomeUnknown):
 			unknownErr = err
 			if !isRetryable(c) {
@@ -70,11 +68,6 @@ func (ex *Executor) deadlineOf(ctx context.Context) time.Time {
 // isRetryable reports whether c may be sent again after an attempt with an unknown outcome.
 func isRetryable(c command.Command) bool {
 	return !c.Head().RequestID.IsZero() || command.PropertiesOf(c).Idempotent
-}
-
-// isConclusive reports whether the result of a retry also settles the earlier attempts.
-func isConclusive(c command.Command, r command.Result) bool {
-	return !c.Head().RequestID.IsZero() || command.IsConclusive(c, r)
 }
 
 // The backoff between attempts. A leader change cuts it short.

@@ -13,7 +13,6 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/transport"
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 	"github.com/coatcheck/coatcheck/sidecar/internal/command/commandtest"
-	"github.com/coatcheck/coatcheck/sidecar/internal/store"
 	"github.com/coatcheck/coatcheck/sidecar/internal/tenant"
 	"github.com/coatcheck/coatcheck/tools/dev/check"
 )
@@ -60,40 +59,45 @@ func TestServe_ReservesResponseMemory(t *testing.T) {
 	}
 }
 
-// The leader applies a session commit but the response is lost. The retry succeeds, unless another
-// client has written in between, in which case the outcome remains unknown.
+// Another client locks the session between a commit and its retry.
 func TestForward_RetriedCommitReportsOutcome(t *testing.T) {
-	for _, want := range []error{nil, command.ErrOutcomeUnknown} {
-		leader := store.New(store.Limits{})
-		id := []byte("id")
-		lost := false
-		opened := commandtest.Run(leader.Apply, &command.SessionOpen{
-			Header: command.Header{Key: id}, Claim: command.Claim{Token: id, Lease: time.Second},
-		})
-		ex := newAgent(func(_ context.Context, _ uint64, request []byte) ([]byte, error) {
-			c, _ := command.DecodeRequest(request[1:])
-			r := leader.Apply(c)
-			if lost {
-				return encodeResponse(c, r, nil), nil
-			}
-			lost = true
-			if want != nil {
-				leader.Apply(&command.SessionCommit{
-					Header: command.Header{Key: id}, Value: []byte("other"), TTLMillis: 1000,
-				})
-			}
-			return nil, transport.ErrNoResponse
-		})
-		r, err := ex.Do(t.Context(), &command.SessionCommit{
-			Header:     command.Header{Key: id},
-			Guard:      command.Guard{Token: id, FencingToken: opened.Response.FencingToken},
-			Value:      []byte("own"),
-			TTLMillis:  1000,
-			Release:    true,
-			OnConflict: command.ConflictReject,
-		})
-		if !errors.Is(err, want) || r.Applied != (want == nil) {
-			t.Errorf("applied = %v, error = %v; want error %v", r.Applied, err, want)
+	cl := newUnstableCluster(t)
+	header := command.ForKey(testKeyspace, []byte("id"))
+	open := func(token string) command.Guard {
+		c := &command.SessionOpen{Header: header, Claim: command.Claim{Token: []byte(token), Lease: time.Second}}
+		_, err := cl.leader.Do(t.Context(), c)
+		check.Must(t, err)
+		return command.Guard{Token: c.Token, FencingToken: c.Response.FencingToken}
+	}
+	commit := &command.SessionCommit{Header: header, Guard: open("own"), Value: []byte("data"), TTLMillis: 1000, Release: true}
+	cl.loseNextResponse(func() { open("successor") })
+	if r, err := cl.agent.Do(t.Context(), commit); err != nil || !r.Applied || !commit.Response.Released {
+		t.Errorf("applied = %v, released = %v, error = %v", r.Applied, commit.Response.Released, err)
+	}
+}
+
+// The caller reserves memory for a large session once it has learned its size.
+func TestForward_RetriedOpenReportsSize(t *testing.T) {
+	cl := newUnstableCluster(t)
+	header := command.Header{Keyspace: testKeyspace, Key: []byte("id"), MaxResponseBytes: tenant.UnreservedBytes}
+	data := make([]byte, tenant.UnreservedBytes+1)
+	_, err := cl.leader.Do(t.Context(), &command.SessionCommit{Header: header, Value: data, TTLMillis: 1000})
+	check.Must(t, err)
+	cl.loseNextResponse(func() {})
+	r, err := cl.agent.Do(t.Context(), &command.SessionOpen{Header: header, Claim: command.Claim{Token: []byte("own")}})
+	if err != nil || r.RequiredBytes != int64(len(data)) {
+		t.Errorf("required bytes = %d, error = %v", r.RequiredBytes, err)
+	}
+}
+
+// A canceled request releases its lock only if the token did not hold it before.
+func TestForward_RetriedAcquisitionReportsWhetherLockWasHeld(t *testing.T) {
+	cl := newUnstableCluster(t)
+	c := &command.LockAcquire{Header: command.ForKey(testKeyspace, []byte("name")), Claim: command.Claim{Token: []byte("own")}}
+	for _, wasHeld := range []bool{false, true} {
+		cl.loseNextResponse(func() {})
+		if r, err := cl.agent.Do(t.Context(), c); err != nil || !r.Applied || c.Response.Reacquired != wasHeld {
+			t.Errorf("applied = %v, reacquired = %v, error = %v; want reacquired = %v", r.Applied, c.Response.Reacquired, err, wasHeld)
 		}
 	}
 }

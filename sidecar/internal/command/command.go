@@ -70,12 +70,13 @@ type AttemptTarget struct {
 	Deadline int64  `cbor:"3,keyasint,omitzero"` // ms on the group's clock
 }
 
-// NeedsRequestID reports whether c is safe to retry with a request ID, but not without one.
+// NeedsRequestID reports whether a retry of c needs a request ID, to be safe or to report the outcome
+// of an earlier attempt.
 func NeedsRequestID(c Command) bool {
 	p := PropertiesOf(c)
 	switch {
 	case p.Idempotent:
-		return false
+		return p.ReportsPriorState
 	case p.Routing == ByKeys:
 		// A non-atomic batch is deduplicated per group, so its response size cannot be checked
 		// before its first write.
@@ -150,7 +151,6 @@ type (
 	sharder   interface{ shards() ShardSet }             // see ShardsOf
 	sizer     interface{ responseSize() int64 }          // see ResponseSize
 	unblocker interface{ unblocks(Result) bool }         // see Unblocks
-	concluder interface{ conclusive(Result) bool }       // see IsConclusive
 	merger    interface{ merge(parts []Command) }        // see Merge
 	totaler   interface{ omitServerTotals() }            // see OmitServerTotals
 )
@@ -185,15 +185,6 @@ func Unblocks(c Command, r Result) bool {
 		return u.unblocks(r)
 	}
 	return r.Applied && c.Op().Properties().ReleasesLock
-}
-
-// IsConclusive reports whether the result of a retry is definitive even though an earlier attempt
-// has an unknown outcome. A rejection that the earlier attempt may have caused is not.
-func IsConclusive(c Command, r Result) bool {
-	if x, ok := c.(concluder); ok {
-		return x.conclusive(r)
-	}
-	return true
 }
 
 // Merge sets the response of a Broadcast command from clones that ran on disjoint shards.

@@ -110,8 +110,6 @@ func (c *LockAcquire) LockGrant() *Grant { return &c.Response }
 // A downgrade from exclusive to shared admits other shared holders.
 func (c *LockAcquire) unblocks(r Result) bool { return c.Shared && r.Status == OK }
 
-func (*LockAcquire) conclusive(r Result) bool { return r.Status == OK || r.Status == Busy }
-
 // LockRenew extends the lease of a named lock, or is refused with NotHolder.
 type LockRenew struct {
 	Header                     `cbor:"1,keyasint,omitzero"`
@@ -144,8 +142,6 @@ type LockRelease struct {
 
 // Op implements Command.
 func (*LockRelease) Op() Op { return OpLockRelease }
-
-func (*LockRelease) conclusive(r Result) bool { return r.Applied }
 
 // LockInspect describes a named lock. Result.Found reports whether it is held.
 type LockInspect struct {

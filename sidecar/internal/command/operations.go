@@ -72,21 +72,21 @@ const (
 // operations is the operation table.
 var operations = [...]operation{
 	OpSessionOpen:         define[SessionOpen](Properties{Target: Sessions, Mutates: true, Idempotent: true, Durability: BestEffort}),
-	OpSessionCommit:       define[SessionCommit](Properties{Target: Sessions, Mutates: true, Idempotent: true}),
-	OpSessionRelease:      define[SessionRelease](Properties{Target: Sessions, Mutates: true, Idempotent: true, Durability: BestEffort, ReleasesLock: true}),
-	OpSessionRevoke:       define[SessionRevoke](Properties{Target: Sessions, Mutates: true, Idempotent: true, Durability: BestEffort, ReleasesLock: true}),
+	OpSessionCommit:       define[SessionCommit](Properties{Target: Sessions, Mutates: true, Idempotent: true, ReportsPriorState: true}),
+	OpSessionRelease:      define[SessionRelease](Properties{Target: Sessions, Mutates: true, Idempotent: true, ReportsPriorState: true, Durability: BestEffort, ReleasesLock: true}),
+	OpSessionRevoke:       define[SessionRevoke](Properties{Target: Sessions, Mutates: true, Idempotent: true, ReportsPriorState: true, Durability: BestEffort, ReleasesLock: true}),
 	OpSessionRenew:        define[SessionRenew](Properties{Target: Sessions, Mutates: true, Idempotent: true, Durability: BestEffort}),
 	OpSessionDestroy:      define[SessionDestroy](Properties{Target: Sessions, Mutates: true, Durability: Preferred}),
-	OpSessionImport:       define[SessionImport](Properties{Target: Sessions, Mutates: true, Idempotent: true}),
+	OpSessionImport:       define[SessionImport](Properties{Target: Sessions, Mutates: true, Idempotent: true, ReportsPriorState: true}),
 	OpSessionExists:       define[SessionExists](Properties{Target: Sessions, Idempotent: true}),
 	OpSessionForceRelease: define[SessionForceRelease](Properties{Target: Sessions, Mutates: true, Durability: BestEffort, ReleasesLock: true}),
 	OpListSessions:        define[ListSessions](Properties{Target: Sessions, Routing: Broadcast, Idempotent: true}),
 	OpEndSessions:         define[EndSessions](Properties{Target: Sessions, Routing: Broadcast, Mutates: true, Durability: Preferred}),
 	OpUnlockSession:       define[UnlockSession](Properties{Target: Sessions, Routing: Broadcast, Mutates: true, Durability: BestEffort}),
 
-	OpLockAcquire:      define[LockAcquire](Properties{Target: Locks, Mutates: true, Idempotent: true}),
+	OpLockAcquire:      define[LockAcquire](Properties{Target: Locks, Mutates: true, Idempotent: true, ReportsPriorState: true}),
 	OpLockRenew:        define[LockRenew](Properties{Target: Locks, Mutates: true, Idempotent: true, Durability: BestEffort}),
-	OpLockRelease:      define[LockRelease](Properties{Target: Locks, Mutates: true, Idempotent: true, Durability: Preferred, ReleasesLock: true}),
+	OpLockRelease:      define[LockRelease](Properties{Target: Locks, Mutates: true, Idempotent: true, ReportsPriorState: true, Durability: Preferred, ReleasesLock: true}),
 	OpLockInspect:      define[LockInspect](Properties{Target: Locks, Idempotent: true}),
 	OpLockForceRelease: define[LockForceRelease](Properties{Target: Locks, Mutates: true, Durability: Preferred, ReleasesLock: true}),
 	OpListLocks:        define[ListLocks](Properties{Target: Locks, Routing: Broadcast, Idempotent: true}),
@@ -139,6 +139,9 @@ type Properties struct {
 	Mutates bool
 	// Idempotent means that it may be retried when its outcome is unknown.
 	Idempotent bool
+	// ReportsPriorState means that repeating an idempotent operation changes its response: a second
+	// release, for example, finds no lock. A cluster therefore gives it a request ID.
+	ReportsPriorState bool
 	// Atomic means that it changes several keys, and must change all of them or none.
 	Atomic bool
 	// ReturnsValue means that its response contains the key's stored value, or parts of it.

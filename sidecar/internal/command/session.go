@@ -51,10 +51,6 @@ func (c *SessionOpen) LockGrant() *Grant { return &c.Response.Grant }
 
 func (c *SessionOpen) responseSize() int64 { return int64(len(c.Response.Value)) }
 
-func (c *SessionOpen) conclusive(r Result) bool {
-	return len(c.Token) == 0 || c.Response.Locked || r.Status == Busy
-}
-
 // Guard identifies the SessionOpen on which a write is based. The store rejects stale writes.
 type Guard struct {
 	Token        []byte `cbor:"1,keyasint,omitzero"` // empty if the client took no lock
@@ -157,10 +153,6 @@ func (c *SessionCommit) valid() bool { return c.OnConflict <= ConflictMerge }
 
 func (c *SessionCommit) unblocks(Result) bool { return c.Response.Released }
 
-func (c *SessionCommit) conclusive(r Result) bool {
-	return r.Status == OK && c.Response.Outcome != CommitNeedsBase
-}
-
 // SessionRelease releases a session's lock if Token holds it.
 type SessionRelease struct {
 	Header `cbor:"1,keyasint,omitzero"`
@@ -170,8 +162,6 @@ type SessionRelease struct {
 
 // Op implements Command.
 func (*SessionRelease) Op() Op { return OpSessionRelease }
-
-func (*SessionRelease) conclusive(r Result) bool { return r.Applied }
 
 // SessionRevoke revokes the lease of a holder that has disconnected. The holder may still commit
 // until another client acquires the lock.

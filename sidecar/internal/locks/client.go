@@ -164,7 +164,9 @@ func (c *Client) tryAcquire(ctx context.Context, cmd command.Acquirer) (command.
 		return r, err
 	}
 	granted := err == nil && r.Status == command.OK
-	mayBeHeld = mayBeHeld || errors.Is(err, command.ErrOutcomeUnknown)
+	// The store refuses a holder only for the size of the response. A cluster's retry can meet that
+	// refusal after an earlier attempt has acquired the lock, if the session has grown in between.
+	mayBeHeld = mayBeHeld || errors.Is(err, command.ErrOutcomeUnknown) || r.Reason == command.ResponseTooLarge
 	if !granted && !mayBeHeld {
 		return r, err
 	}

@@ -29,6 +29,36 @@ func (f *fixture) releaseTimes() []time.Duration {
 	return append(f.callTimes(command.OpSessionRevoke, "a"), f.callTimes(command.OpLockRelease, "a")...)
 }
 
+type reserverFunc func(bytes int64) error
+
+func (f reserverFunc) Reserve(bytes int64) error { return f(bytes) }
+
+// The response to a grant is lost, and an unlocked write enlarges the session before the retry. The
+// request then fails with an error that says nothing of the first attempt.
+func TestUnknownGrant_IsReleasedAfterOversizedRetry(t *testing.T) {
+	for name, reserveErr := range map[string]error{"no memory": errors.New("no memory"), "no leader": nil} {
+		runWithFixture(t, nil, func(f *fixture, c *Client) {
+			const size = 1 << 20
+			f.intercept(func(ctx context.Context, cmd command.Command) (*stubResponse, bool) {
+				if cmd.Head().MaxResponseBytes == size {
+					return &stubResponse{err: command.ErrUnavailable}, true
+				}
+				f.local.Do(ctx, command.Clone(cmd))
+				return &stubResponse{r: command.RefuseSize(command.ResponseTooLarge, size)}, true
+			})
+			ctx := WithReserver(f.ctx, reserverFunc(func(int64) error { return reserveErr }))
+			if _, err := c.Do(ctx, session("a")); err == nil {
+				t.Errorf("%s: the request succeeded", name)
+			}
+			f.intercept(nil)
+			c.EndRequest()
+			if !f.isFree(session("")) {
+				t.Errorf("%s: the lock is still held", name)
+			}
+		})
+	}
+}
+
 // A lock whose grant response was lost must not outlive the request or the connection.
 func TestUnknownGrant_IsReleased(t *testing.T) {
 	cleanups := map[string]func(*Client, command.Acquirer, context.CancelFunc){

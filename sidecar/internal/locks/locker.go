@@ -201,10 +201,14 @@ func WithReserver(ctx context.Context, r Reserver) context.Context {
 }
 
 // execute runs a command. If the response exceeds MaxResponseBytes, it reserves the required memory
-// and retries.
+// and retries. If either fails, it returns the refusal together with the error.
 func (l *Locker) execute(ctx context.Context, c command.Command) (command.Result, error) {
+	var refusal command.Result
 	for {
 		r, err := l.executor.Do(ctx, c)
+		if !wasExecuted(err) {
+			return refusal, err
+		}
 		if err != nil || r.Reason != command.ResponseTooLarge {
 			return r, err
 		}
@@ -212,8 +216,9 @@ func (l *Locker) execute(ctx context.Context, c command.Command) (command.Result
 		if !ok {
 			return r, nil
 		}
+		refusal = r
 		if err := reserver.Reserve(r.RequiredBytes); err != nil {
-			return command.Result{}, err
+			return refusal, err
 		}
 		c.Head().MaxResponseBytes = r.RequiredBytes
 	}

@@ -11,7 +11,7 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 )
 
-// A command with a request ID is executed at most once, even across a leader change. The leader
+// A command with a request ID takes effect at most once, even across a leader change. The leader
 // logs its response in the same entry as its writes, and every replica remembers the latest
 // response of each client. See Ongaro, "Consensus: Bridging Theory and Practice", section 6.3.
 
@@ -130,12 +130,27 @@ func (g *gate) applyOnce(c command.Command) (r command.Result, err error) {
 				g.cacheResponse(c, r)
 			}
 		case cached.seq == id.Seq && cached.response != nil:
-			r, err = command.DecodeResponse(cached.response, c)
+			r, err = g.respondToRetry(c, cached.response)
 		default:
 			err = errResponseNotCached
 		}
 	})
 	return r, err
+}
+
+// respondToRetry returns the response to the attempt that executed c. A grant may have expired since
+// then, so an acquisition, which is idempotent, runs again. Only the earlier response tells whether its
+// token held the lock before the request.
+func (g *gate) respondToRetry(c command.Command, response []byte) (command.Result, error) {
+	r, err := command.DecodeResponse(response, c)
+	acquire, isAcquisition := c.(*command.LockAcquire)
+	if err != nil || !isAcquisition {
+		return r, err
+	}
+	wasHeld := acquire.Response.Reacquired
+	r = g.engine.cfg.Store.ApplyWithClock(c, g.engine.shardClock)
+	acquire.Response.Reacquired = acquire.Response.Reacquired && wasHeld
+	return r, nil
 }
 
 func (g *gate) cacheResponse(c command.Command, r command.Result) {

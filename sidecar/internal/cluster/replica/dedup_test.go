@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"testing"
+	"time"
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 	"github.com/coatcheck/coatcheck/tools/dev/check"
@@ -68,6 +69,23 @@ func TestRequestID_RetryReturnsFirstResponse(t *testing.T) {
 				}
 			}
 		})
+	}
+}
+
+// A failover can outlast a short lease.
+func TestRequestID_RetriedAcquisitionReturnsNoExpiredGrant(t *testing.T) {
+	sim := newSimulation(t, 1, 1)
+	sim.awaitConvergence()
+	node := sim.nodes[0]
+	acquire := func(token string) *command.LockAcquire {
+		claim := command.Claim{Token: []byte(token), Lease: time.Second}
+		return &command.LockAcquire{Header: command.ForKey(simKeyspace, []byte("name")), Claim: claim}
+	}
+	sim.executeOnLeader(withRequestID(acquire("own"), 1))
+	sim.advance(1500)
+	sim.mustExecute(node, acquire("successor"))
+	if r, _, err := node.engine.Execute(withRequestID(acquire("own"), 1)); err != nil || r.Status != command.Busy {
+		t.Errorf("status = %v, error = %v; want Busy", r.Status, err)
 	}
 }
 

@@ -31,6 +31,9 @@ type Header struct {
 	ClientCaches bool `cbor:"-"`
 	// Now is the time of execution in Unix milliseconds. The Executor sets it.
 	Now int64 `cbor:"-"`
+	// AdmittedAt is when a cluster's leader checked its lease for the command, in milliseconds on the
+	// server's own clock. It determines from which groups the command may evict.
+	AdmittedAt int64 `cbor:"-"`
 	// Clock, if set, refreshes Now once a shard is locked. The store manages it.
 	Clock ShardClock `cbor:"-"`
 	// Yield, if set, is called periodically by a long-running command while no shard is locked. If

@@ -185,7 +185,7 @@ func TestEviction_Invalidates(t *testing.T) {
 	f := newStandalone(t)
 	f.do(&command.Set{Header: header("k"), Value: []byte("v"), Evictable: true})
 	f.warm("k")
-	f.store.Evict(store.Excess{Tenant: testTenant, Bytes: 1}, command.Shards, f.now(), nil)
+	f.store.Evict(store.Excess{Tenant: testTenant, Bytes: 1}, command.Shards, &command.Header{Now: f.now()})
 	if got := f.get("k"); got != missing {
 		t.Errorf("an evicted key reads as %q", got)
 	}

@@ -187,7 +187,13 @@ func (s *Store) CountEvictions(tenant string, class command.MemoryClass) int64 {
 	return t.usage.evicted[class].Load()
 }
 
-func (s *Store) mayEvict(shard int) bool { return s.canEvict == nil || s.canEvict(shard) }
+// EvictionFilter reports whether a request may evict from a shard, given its command.Header.AdmittedAt.
+// It is called hundreds of times for each victim, and must not block.
+type EvictionFilter func(shard int, admittedAt int64) bool
+
+func (s *Store) mayEvict(shard int, requester *command.Header) bool {
+	return s.canEvict == nil || s.canEvict(shard, requester.AdmittedAt)
+}
 
 // Excess is an amount of memory to evict in the background.
 type Excess struct {
@@ -230,9 +236,8 @@ func (s *Store) Excess(heldShards int64) iter.Seq[Excess] {
 }
 
 // Evict frees up to excess.Bytes in the order in which writes evict, but at most 256 entries per
-// call. heldShards is as in Excess, now is in Unix milliseconds, and clock is as in ApplyWithClock,
-// or nil.
-func (s *Store) Evict(excess Excess, heldShards, now int64, clock command.ShardClock) {
+// call. heldShards is as in Excess, and times supplies Now, Clock and AdmittedAt, as a write would.
+func (s *Store) Evict(excess Excess, heldShards int64, times *command.Header) {
 	sc := s.totalScope()
 	if excess.Tenant != "" {
 		t := s.tenants.Load().find(excess.Tenant)
@@ -241,8 +246,8 @@ func (s *Store) Evict(excess Excess, heldShards, now int64, clock command.ShardC
 		}
 		sc = t.scope()
 	}
-	excessBytes := s.measureOwnExcess(sc, excess.RetainPerShard, heldShards)
-	e := &evictor{store: s, header: &command.Header{Now: now, Clock: clock}}
+	e := &evictor{store: s, header: times}
+	excessBytes := e.measureOwnExcess(sc, excess.RetainPerShard, heldShards)
 	for e.evicted < yieldInterval && e.freedBytes < min(excess.Bytes, excessBytes) {
 		// The shares are those of the server that is short of memory.
 		newSessions := demand{class: command.ProbationarySessions}
@@ -262,13 +267,13 @@ func (s *Store) Evict(excess Excess, heldShards, now int64, clock command.ShardC
 // What they hold beyond twice that amount counts toward the shards of all leaders equally, if that
 // lowers the result. One large entry would otherwise make its leader evict what is in use, while the
 // others keep what is not. It never raises the result, because the large entry may be the unused one.
-func (s *Store) measureOwnExcess(sc scope, retainPerShard, heldShards int64) int64 {
+func (e *evictor) measureOwnExcess(sc scope, retainPerShard, heldShards int64) int64 {
 	var ownBytes, ownShards, ownOverflow, totalOverflow int64
 	for shard := range command.Shards {
 		bytes := sc.measureShard(shard)
 		overflow := max(0, bytes-2*retainPerShard)
 		totalOverflow += overflow
-		if s.mayEvict(shard) {
+		if e.store.mayEvict(shard, e.header) {
 			ownBytes += bytes
 			ownOverflow += overflow
 			ownShards++

@@ -39,7 +39,7 @@ func leaderOfShard(shard int) int { return shard / (command.Shards / busyGroups)
 
 func (s *busySite) start(t *testing.T) {
 	s.fixture = newFloodFixture(t, Limits{Total: busySiteLimit})
-	s.store.OnShardChange(func(int, []byte) {}, func(shard int) bool { return s.isStandalone || leaderOfShard(shard) == s.leader })
+	s.store.OnShardChange(func(int, []byte) {}, func(shard int, _ int64) bool { return s.isStandalone || leaderOfShard(shard) == s.leader })
 	for user := range s.users {
 		s.applyOnLeader(&command.SessionCommit{
 			Header: forKey(fmt.Sprint("user", user)), Value: make([]byte, busySessionBytes),
@@ -59,7 +59,7 @@ func (s *busySite) tick() {
 		share.Bytes = max(1, share.Bytes/busyGroups)
 		for group := range busyGroups {
 			s.leader = group % busyLeaders
-			s.store.Evict(share, command.Shards, s.now, nil)
+			s.store.Evict(share, command.Shards, &command.Header{Now: s.now})
 		}
 	}
 }
@@ -165,7 +165,7 @@ func TestEvict_MakesNoRoomForAnImportAtItsExpense(t *testing.T) {
 func TestEviction_LeaderWithoutVictimsAcceptsLoginsWithinABound(t *testing.T) {
 	fx := newFloodFixture(t, Limits{Total: floodLimit})
 	fx.flood("bot", strings.Repeat("x", 1000))
-	fx.store.OnShardChange(func(int, []byte) {}, func(int) bool { return false })
+	fx.store.OnShardChange(func(int, []byte) {}, func(int, int64) bool { return false })
 	logins := 0
 	for logins < 100 && fx.visitAs("alice", fmt.Sprint("user", logins), strings.Repeat("x", 4000)).Applied {
 		logins++

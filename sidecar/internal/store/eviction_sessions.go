@@ -113,7 +113,7 @@ func (e *evictor) findOldestSession(t *tenant, classes []command.MemoryClass, ex
 		for i := range command.Shards {
 			used := t.oldestUse[class][i].Load()
 			isOlder := used != 0 && used < oldest.usedUntil
-			if isOlder && (excluded == nil || !excluded[class][i]) && e.store.mayEvict(i) {
+			if isOlder && (excluded == nil || !excluded[class][i]) && e.store.mayEvict(i, e.header) {
 				oldest = sessionCandidate{class: class, shard: i, usedUntil: used}
 			}
 		}
@@ -151,7 +151,7 @@ func (sh *shard) evictSession(
 ) (freed int64, isStale bool) {
 	sh.mu.Lock()
 	defer sh.mu.Unlock()
-	if len(sh.lru[class]) == 0 || !sh.store.mayEvict(sh.number) {
+	if len(sh.lru[class]) == 0 || !sh.store.mayEvict(sh.number, &requester) {
 		return 0, false
 	}
 	refreshTime(&requester, sh.number)

@@ -549,7 +549,7 @@ func TestEviction_SparesLockedSessions(t *testing.T) {
 		Header: forKey("slow"), Claim: command.Claim{Token: []byte("t"), Lease: millis(3_600_000)}, SameRequest: true,
 	})
 	fx.flood("bot", "token")
-	fx.store.Evict(Excess{Bytes: floodLimit}, command.Shards, fx.now, nil)
+	fx.store.Evict(Excess{Bytes: floodLimit}, command.Shards, &command.Header{Now: fx.now})
 	for i := 0; fx.hasSession("slow") && fx.open(fmt.Sprint("held", i), "t", 7_200_000).Status == command.OK; i++ {
 	}
 	if !fx.hasSession("slow") {
@@ -604,10 +604,10 @@ func TestEvict_SparesLabeledSessionsInLargeShards(t *testing.T) {
 	fx.open("bot", "slow", 3_600_000)
 	fx.fillCache(floodLimit)
 	botShard := command.ShardOfKey([]byte("bot"))
-	fx.store.canEvict = func(shard int) bool { return shard%8 == botShard%8 }
+	fx.store.canEvict = func(shard int, _ int64) bool { return shard%8 == botShard%8 }
 	for range 100 {
 		for excess := range fx.store.Excess(command.Shards) {
-			fx.store.Evict(excess, command.Shards, fx.now, nil)
+			fx.store.Evict(excess, command.Shards, &command.Header{Now: fx.now})
 		}
 	}
 	if s := fx.memoryStats(); s.EvictedLabeled != 0 {
@@ -668,7 +668,7 @@ func TestEvict_RepeatedRequestsDoNotAddUp(t *testing.T) {
 	fx.flood("bot", "token")
 	requests := slices.Collect(fx.store.Excess(command.Shards))
 	for range 100 {
-		fx.store.Evict(requests[0], command.Shards, fx.now, nil)
+		fx.store.Evict(requests[0], command.Shards, &command.Header{Now: fx.now})
 	}
 	if remaining := slices.Collect(fx.store.Excess(command.Shards)); len(remaining) != 0 {
 		t.Errorf("excess = %+v, want none", remaining)

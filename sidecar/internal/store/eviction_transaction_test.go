@@ -42,7 +42,7 @@ func TestEviction_RejectedTransactionEvictsNothing(t *testing.T) {
 func TestEviction_LeaderWithoutVictimsAcceptsATransaction(t *testing.T) {
 	fx := newFloodFixture(t, Limits{Total: floodLimit})
 	fx.flood("bot", strings.Repeat("x", 1000))
-	fx.store.OnShardChange(func(int, []byte) {}, func(int) bool { return false })
+	fx.store.OnShardChange(func(int, []byte) {}, func(int, int64) bool { return false })
 	const size = 4000
 	fx.replaceAtomically("cart", size)
 	if len(fx.get("cart")) != size {
@@ -342,7 +342,7 @@ func TestEviction_TransactionWithALongFloatSucceedsAsAWhole(t *testing.T) {
 func TestEviction_LeaderWithoutVictimsAcceptsTransactionsWithinABound(t *testing.T) {
 	fx := newFloodFixture(t, Limits{Total: floodLimit})
 	fx.flood("bot", strings.Repeat("x", 1000))
-	fx.store.OnShardChange(func(int, []byte) {}, func(int) bool { return false })
+	fx.store.OnShardChange(func(int, []byte) {}, func(int, int64) bool { return false })
 	for i := range 100 {
 		fx.replaceAtomically(fmt.Sprint("cart", i), floodLimit/200)
 	}

@@ -114,7 +114,7 @@ func (e *evictor) evictValue(t *tenant, unusedAfter int64) bool {
 		if victim.shard == nil {
 			return false
 		}
-		if freed := victim.shard.evictValue(victim, e.header.Now); freed > 0 {
+		if freed := victim.shard.evictValue(victim, e.header); freed > 0 {
 			e.recordEviction(t, command.EvictableValues, freed)
 			return true
 		}
@@ -151,7 +151,7 @@ func (e *evictor) drawShards(t *tenant) iter.Seq[*shard] {
 		var weights [command.Shards]uint64
 		var total uint64
 		for i := range weights {
-			if e.store.mayEvict(i) {
+			if e.store.mayEvict(i, e.header) {
 				weights[i] = uint64(t.evictableCounts[i].Load())
 				total += weights[i]
 			}
@@ -184,17 +184,17 @@ func (sh *shard) sampleValue() valueCandidate {
 
 // evictValue removes a candidate and returns the bytes freed, or 0 if a concurrent command has used,
 // changed or removed it since it was sampled.
-func (sh *shard) evictValue(victim valueCandidate, now int64) (freed int64) {
+func (sh *shard) evictValue(victim valueCandidate, requester *command.Header) (freed int64) {
 	sh.mu.Lock()
 	defer sh.mu.Unlock()
 	v := victim.value
 	isStored := sh.peekValue(&command.Header{Keyspace: v.bucket.name, Key: bytesOf(v.key)}) == v
 	isUnchanged := isStored && v.class() == command.EvictableValues && v.recency() == victim.recency
-	if !isUnchanged || !sh.store.mayEvict(sh.number) {
+	if !isUnchanged || !sh.store.mayEvict(sh.number, requester) {
 		return 0
 	}
 	freed = v.cost
-	sh.deleteValue(v, now)
+	sh.deleteValue(v, requester.Now)
 	return freed
 }
 

@@ -120,7 +120,7 @@ func (s *Store) OnKeyChange(notify func(key []byte)) { s.notifyKeyChange = notif
 // OnShardChange is like OnChange for a store whose shards are replicated independently: a
 // multi-shard change emits separate records for each shard. If canEvict is not nil, eviction is
 // restricted to the shards that it accepts.
-func (s *Store) OnShardChange(sink func(shard int, record []byte), canEvict func(shard int) bool) {
+func (s *Store) OnShardChange(sink func(shard int, record []byte), canEvict EvictionFilter) {
 	s.sink = sink
 	s.recordPerShard = true
 	s.canEvict = canEvict

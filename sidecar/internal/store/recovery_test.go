@@ -59,7 +59,7 @@ func TestRecovery_DropsOnlyWhatStaysExpired(t *testing.T) {
 			unlimited := newStore()
 			restore(t, unlimited, *log...)
 			limited := New(Limits{Total: 1})
-			limited.canEvict = func(int) bool { return false }
+			limited.canEvict = func(int, int64) bool { return false }
 			recoverInto(t, limited, now+downtime, *log)
 			got, want := dumpLive(limited, now+downtime), dumpLive(unlimited, now+downtime)
 			if !slices.EqualFunc(got, want, bytes.Equal) {

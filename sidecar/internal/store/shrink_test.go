@@ -118,7 +118,7 @@ func TestSetFragmentation_SparesTheSharesOfSessions(t *testing.T) {
 
 func TestSetFragmentation_SparesLabeledSessionsOnAReplica(t *testing.T) {
 	fx := newFloodFixture(t, Limits{Total: floodLimit})
-	fx.store.OnShardChange(func(int, []byte) {}, func(int) bool { return true })
+	fx.store.OnShardChange(func(int, []byte) {}, func(int, int64) bool { return true })
 	for i := 0; fx.percentOfLimit(command.LabeledSessions) < 58; i++ {
 		fx.visitAs("alice", fmt.Sprint("user", i), string(randomBytes(500)))
 	}
@@ -128,7 +128,7 @@ func TestSetFragmentation_SparesLabeledSessionsOnAReplica(t *testing.T) {
 	for i := range 200 {
 		fx.cache(fmt.Sprint("page", i), 800)
 		for excess := range fx.store.Excess(command.Shards) {
-			fx.store.Evict(excess, command.Shards, fx.now, nil)
+			fx.store.Evict(excess, command.Shards, &command.Header{Now: fx.now})
 		}
 	}
 	if evicted := fx.memoryStats().EvictedLabeled; evicted != 0 {
@@ -141,7 +141,7 @@ func TestSetFragmentation_SparesLabeledSessionsOnAReplica(t *testing.T) {
 
 func TestSetFragmentation_IsLeftToBackgroundEvictionOnAReplica(t *testing.T) {
 	fx := newFloodFixture(t, Limits{Total: floodLimit})
-	fx.store.OnShardChange(func(int, []byte) {}, func(int) bool { return true })
+	fx.store.OnShardChange(func(int, []byte) {}, func(int, int64) bool { return true })
 	fx.fillCache(floodLimit * 3 / 4)
 	fx.store.SetFragmentation(floodLimit / 2)
 	if fx.cache("page", 800); fx.memoryStats().Evicted != 0 {

@@ -17,7 +17,7 @@ type Store struct {
 	sink            func(shard int, record []byte) // receives change records; may be nil
 	notifyKeyChange func(key []byte)               // may be nil
 	recordPerShard  bool                           // never emit a record that spans shards
-	canEvict        func(shard int) bool           // nil allows eviction from every shard
+	canEvict        EvictionFilter                 // nil allows eviction from every shard
 	cacheTracker    CacheTracker                   // may be nil
 	maxWriteBytes   int                            // see LimitWrites; 0 means no limit
 	encrypted       bool                           // see MarkEncrypted

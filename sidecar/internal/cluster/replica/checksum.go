@@ -86,9 +86,7 @@ func (g *group) startRound(token uint64) {
 // tickVerification starts and advances rounds on the leader. It may remove the local replica.
 func (g *group) tickVerification() {
 	e := g.engine
-	// Without the lease, the term may end in this tick. A request that was still buffered then would
-	// count as an unlogged write, and the replica as diverged.
-	if !g.holdsLease() || g.leadership.Load().closed.Load() {
+	if g.leadership.Load().checkActive(e.cfg.Clock()) != nil { // a checksum request is a record too
 		return
 	}
 	if period := int(e.cfg.VerifyInterval / Tick); period > 0 && e.ticks%period == g.index*period/Groups {

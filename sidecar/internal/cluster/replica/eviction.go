@@ -2,13 +2,14 @@ package replica
 
 import (
 	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/membership"
+	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 	"github.com/coatcheck/coatcheck/sidecar/internal/store"
 )
 
-// mayEvict reports whether the store may evict from a shard. Only the active leader may.
-func (e *Engine) mayEvict(shard int) bool {
-	l := e.gateOf(membership.GroupOf(shard)).leadership.Load()
-	return l != nil && !l.closed.Load()
+// mayEvict implements store.EvictionFilter. Like a command, an eviction needs the lease when it is
+// admitted. If the lease had to last, a stall would make a full store refuse an admitted write.
+func (e *Engine) mayEvict(shard int, admittedAt int64) bool {
+	return e.gateOf(membership.GroupOf(shard)).leadership.Load().checkActive(admittedAt) == nil
 }
 
 // requestEvictions asks the leaders of the local replicas to evict when memory is low. Otherwise a
@@ -34,7 +35,9 @@ func (e *Engine) requestEvictions() {
 // leads, because the eviction order spans them all.
 func (g *group) evict(share store.Excess) {
 	e := g.engine
-	e.cfg.Store.Evict(share, e.countReplicas()*shardsPerGroup, g.clock.now(e.cfg.Clock()), e.shardClock)
+	now := e.cfg.Clock()
+	times := &command.Header{Now: g.clock.now(now), Clock: e.shardClock, AdmittedAt: now}
+	e.cfg.Store.Evict(share, e.countReplicas()*shardsPerGroup, times)
 }
 
 // countReplicas returns the number of local replicas, and at least 1.

@@ -54,6 +54,7 @@ func (e *Engine) executeAsLeader(c command.Command) (r command.Result, future *F
 	groups := e.groupsOf(c, buf[:0])
 	leaderships := make([]*leadership, 0, 1)
 	now := e.cfg.Clock()
+	c.Head().AdmittedAt = now
 	c.Head().Now = 0
 	for i, g := range groups {
 		l, err := g.beginCommand(now)
@@ -179,15 +180,24 @@ func (e *Engine) groupsOf(c command.Command, all []*gate) []*gate {
 func (g *gate) beginCommand(now int64) (*leadership, error) {
 	g.activeCommands.Add(1)
 	l := g.leadership.Load()
-	switch {
-	case l == nil || l.closed.Load():
+	if err := l.checkActive(now); err != nil {
 		g.activeCommands.Add(-1)
-		return nil, errNotLeader
-	case now >= l.leaseExpiry.Load():
-		g.activeCommands.Add(-1)
-		return nil, errNoLease
+		return nil, err
 	}
 	return l, nil
+}
+
+// checkActive returns nil if the leader may change its store or buffer a record at the given time. l may
+// be nil. Without the lease, the term may have ended already: the record would never be logged, and the
+// replica would diverge.
+func (l *leadership) checkActive(now int64) error {
+	switch {
+	case l == nil || l.closed.Load():
+		return errNotLeader
+	case now >= l.leaseExpiry.Load():
+		return errNoLease
+	}
+	return nil
 }
 
 func (g *gate) endCommand() { g.activeCommands.Add(-1) }

@@ -97,6 +97,7 @@ nav:
       - internals/near-cache.md
       - internals/performance.md
       - internals/scale.md
+      - internals/testing.md
       - internals/releasing.md
   - Design decisions:
       - Overview: decisions/README.md

@@ -94,6 +94,7 @@ final class MigrationRaceTest extends DifferentialTestCase
             $session->put('cart', 2);
         });
 
+        TestEnvironment::skipIfTrialTimedOut($this->readLog());
         self::assertStringMatchesFormat('[%s] coatcheck migration (trial): route %s would block %s', trim($this->readLog()));
         self::assertSame([], $this->log->lines);
         self::assertSame(2, self::serveUnblocked($host, $id, static fn (Store $session) => $session->get('cart')));

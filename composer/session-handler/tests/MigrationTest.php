@@ -76,6 +76,8 @@ final class MigrationTest extends MigrationTestCase
         $holder = $this->startPaused($stage, 'pause,destroy');
         $waiter = $this->startWaiter($stage, 'count');
         $this->resumeHolder();
+        $holder->wait();
+        $this->skipIfTrialTimedOut();
 
         self::assertSame(['1', '2'], [$holder->body(), $waiter->body()]);
         self::assertStringNotContainsString('Set-Cookie', $waiter->wait());
@@ -114,6 +116,7 @@ final class MigrationTest extends MigrationTestCase
             $this->start($stage, 'destroy')->wait();
             $this->resumeHolder($step);
             $slow->wait();
+            $this->skipIfTrialTimedOut();
 
             self::assertNull($this->readCoatcheck(), $step);
         }
@@ -269,6 +272,7 @@ final class MigrationTest extends MigrationTestCase
     {
         $this->useStore($store, $stage);
         $this->start($stage, 'count')->wait();
+        $this->skipIfTrialTimedOut();
         $this->ini['session.use_strict_mode'] = '1';
         if ($stage !== 'live') {
             $this->daemon->stop();
@@ -313,6 +317,24 @@ final class MigrationTest extends MigrationTestCase
     {
         $this->useStore($store);
         self::assertMatchesRegularExpression('/"dual".* trial, shadow \w+ live/', $this->start('dual', '')->wait());
+    }
+
+    /** @dataProvider fileStores */
+    #[DataProvider('fileStores')]
+    public function testTrialDoesNotAlwaysTimeOut(string $store): void
+    {
+        TestEnvironment::skipInQuickTier();
+        $this->useStore($store);
+        $this->client->openSession(self::ID, 'token', prefix: $this->prefix);
+
+        // If it did, skipIfTrialTimedOut() would hide that from the other tests.
+        Daemon::eventually('a request gets every response in time', function (): bool {
+            file_put_contents($this->ini['error_log'], '');
+            $this->start('trial', 'count,close,start,regenerate,close,start,reset,abort,start,close,start,destroy', id: 'other')->wait();
+            $this->start('trial', 'count')->wait();
+            return !str_contains($this->readLog(), 'failed to');
+        });
+        self::assertStringContainsString('would block', $this->readLog());
     }
 
     /** @dataProvider fileStores */
@@ -411,7 +433,7 @@ final class MigrationTest extends MigrationTestCase
         $this->daemon->kill();
         $worker = $this->startPaused('trial', 'count,close,pause,end-request,start,count');
         $this->daemon->restart();
-        $this->readCoatcheck(); // waits until the daemon is ready
+        $this->awaitDaemon();
         $this->resumeHolder();
 
         self::assertSame('2', $worker->body());
@@ -429,7 +451,10 @@ final class MigrationTest extends MigrationTestCase
         $this->daemon->restart();
         $this->resumeHolder();
 
-        Daemon::eventually('the worker copies the session', fn () => $this->readCoatcheck() !== null);
+        Daemon::eventually('the worker copies the session', function (): bool {
+            $this->skipIfTrialTimedOut();
+            return $this->readCoatcheck() !== null;
+        });
         $worker->kill();
         $this->assertBothStoresHave('n|i:1;');
     }

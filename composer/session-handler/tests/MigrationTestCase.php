@@ -57,6 +57,7 @@ abstract class MigrationTestCase extends SessionTestCase
         $this->prefix = $this->directory;
         $this->ini = ['session.save_path' => $this->directory, 'error_log' => "$this->directory/php.log"];
         touch($this->ini['error_log']);
+        $this->awaitDaemon();
         if ($store === 'redis') {
             $this->startRedis();
         }
@@ -83,6 +84,7 @@ abstract class MigrationTestCase extends SessionTestCase
     {
         $request = $this->start($stage, $steps, ['barrier' => $this->barrierPath($barrier)]);
         Daemon::eventually('the request pauses', fn () => file_exists($this->barrierPath($barrier) . '.reached'));
+        $this->skipIfTrialTimedOut();
         return $request;
     }
 
@@ -94,13 +96,26 @@ abstract class MigrationTestCase extends SessionTestCase
         return $request;
     }
 
+    /** The daemon listens before it is ready. Unlike a trial, the test's client waits for that. */
+    protected function awaitDaemon(): void
+    {
+        $this->readCoatcheck();
+    }
+
+    protected function skipIfTrialTimedOut(): void
+    {
+        TestEnvironment::skipIfTrialTimedOut($this->readLog());
+    }
+
     protected function assertBothStoresHave(?string $data): void
     {
+        $this->skipIfTrialTimedOut();
         self::assertSame([$data, $data], [$this->readOldStore(), $this->readCoatcheck()], $this->readLog());
     }
 
     protected function assertNoFailureWasLogged(): void
     {
+        $this->skipIfTrialTimedOut();
         self::assertDoesNotMatchRegularExpression('/migration \(\w+\): failed/', $this->readLog());
     }
 

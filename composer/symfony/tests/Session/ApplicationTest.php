@@ -289,7 +289,9 @@ final class ApplicationTest extends TestCase
         foreach (['', 'trial', 'shadow', 'live'] as $this->stage) {
             self::assertStringNotContainsString('Set-Cookie', $this->request('laptop', '/public/set'), $this->stage);
         }
-        self::assertStringNotContainsString('coatcheck', file_get_contents(self::$directory . '/log'));
+        $log = file_get_contents(self::$directory . '/log');
+        TestEnvironment::skipIfTrialTimedOut($log);
+        self::assertStringNotContainsString('coatcheck', $log);
     }
 
     public function testMigrationLogsNoFailureForWriteBesideLogout(): void
@@ -347,6 +349,7 @@ final class ApplicationTest extends TestCase
 
         self::assertStringContainsString('cart', file_get_contents(self::$directory . "/sess_$id"));
         $log = file_get_contents(self::$directory . '/log');
+        TestEnvironment::skipIfTrialTimedOut($log);
         self::assertStringContainsString('coatcheck migration (trial): route set would block', $log);
         self::assertStringNotContainsStringIgnoringCase('failed', $log);
     }

@@ -23,6 +23,8 @@ type deployment struct {
 	name  string
 	pools []*harness.Pool
 	nodes []*harness.Daemon // nil with the files handler
+
+	hasTrial bool // whether a pool waits only trialLockWait for the daemon's lock
 }
 
 // browser runs a script against a deployment, with one cookie jar.
@@ -52,6 +54,7 @@ type request struct {
 	responses chan response
 	last      state
 	blocked   bool
+	sentAt    time.Time // of the last operation
 }
 
 // state is what the application observes after an operation.
@@ -164,6 +167,10 @@ func (b *browser) execute(step string) string {
 	if mayBlock && b.site.nodes != nil {
 		b.awaitWaiterCount(r.node)
 	}
+	var waiters []*request
+	if b.site.hasTrial && destroysSession(operation) {
+		waiters = b.listWaitersOnNodes()
+	}
 	if operation != "resume" {
 		b.checkWaiters()
 		b.send(r, operation)
@@ -182,6 +189,7 @@ func (b *browser) execute(step string) string {
 		outcome, details = b.awaitState(r)
 	}
 	b.log[len(b.log)-1] = fmt.Sprintf("%-24s %s  %s", step, outcome, details)
+	b.skipIfWaitHasExpired(waiters)
 	return outcome
 }
 
@@ -191,6 +199,7 @@ func (b *browser) send(r *request, operation string) {
 			operation = "use " + id
 		}
 	}
+	r.sentAt = time.Now()
 	_, err := fmt.Fprintln(r.conn, operation)
 	harness.Must(b.t, err)
 }
@@ -263,12 +272,34 @@ func (b *browser) isBlockedOnFile(r *request) bool {
 // A trial's waiter moves from the node to the file, so the node is checked last.
 func (b *browser) countExtraWaiters(node int) int64 {
 	var known int64
-	for _, r := range b.requests {
-		if r.blocked && b.site.nodes[r.node] == b.site.nodes[node] && !b.isBlockedOnFile(r) {
+	for _, r := range b.listWaitersOnNodes() {
+		if b.site.nodes[r.node] == b.site.nodes[node] {
 			known++
 		}
 	}
 	return harness.Field(b.t, b.site.nodes[node].MustCall("server.status"), "waiters").(int64) - known
+}
+
+// listWaitersOnNodes returns the blocked requests that are not waiting for a file.
+func (b *browser) listWaitersOnNodes() (waiters []*request) {
+	for _, r := range b.requests {
+		if r.blocked && !b.isBlockedOnFile(r) {
+			waiters = append(waiters, r)
+		}
+	}
+	return waiters
+}
+
+const trialLockWait = 250 * time.Millisecond
+
+// skipIfWaitHasExpired ends a script whose outcome is no longer determined. If the session is destroyed
+// while a trial's waiter moves from the node to the file, that request finds none, like a later arrival.
+func (b *browser) skipIfWaitHasExpired(waiters []*request) {
+	for _, r := range waiters {
+		if time.Since(r.sentAt) >= trialLockWait {
+			b.t.Skip("the machine is so busy that a trial may have given up on the lock during a logout")
+		}
+	}
 }
 
 // checkWaiters fails the test if a blocked request has proceeded early.

@@ -34,7 +34,7 @@ func startMigrations(t *testing.T, mixes [][]string) (reference *deployment, can
 	for _, h := range []handler{extension, composer} {
 		pools := make(map[string]*harness.Pool)
 		for _, mix := range mixes {
-			site := &deployment{name: fmt.Sprint(h, mix)}
+			site := &deployment{name: fmt.Sprint(h, mix), hasTrial: slices.Contains(mix, "trial")}
 			for _, stage := range mix {
 				if pools[stage] == nil {
 					pools[stage] = startStage(t, h, stage, daemon, dir)

@@ -14,6 +14,7 @@ type invariantChecker struct {
 	memberships   map[membershipKey]membership.Membership
 	latestVersion uint64
 	replicas      map[uint64]replicaLife // by replica ID
+	keepsQuorums  bool                   // no fault destroys a majority of any group's voters
 }
 
 type membershipKey struct {
@@ -35,6 +36,7 @@ func (c *invariantChecker) failf(node *simNode, format string, args ...any) {
 func (c *invariantChecker) checkServer(node *simNode) {
 	c.checkMembership(node)
 	for _, g := range node.engine.allGroups() {
+		c.checkQuorum(node, g)
 		if g.raft == nil {
 			continue
 		}
@@ -93,4 +95,17 @@ func (c *invariantChecker) checkReplicaID(node *simNode, g *group) {
 	} else if earlier.group == g.index && earlier != life {
 		c.failf(node, "reuses replica ID %x", g.replicaID)
 	}
+}
+
+// checkQuorum verifies that accept-data-loss would not restart a group whose quorum is intact.
+func (c *invariantChecker) checkQuorum(node *simNode, g *group) {
+	if !c.keepsQuorums || !g.hasLostQuorum() {
+		return
+	}
+	for _, report := range g.reports {
+		if report.KeepsFailing { // after repeated panics, a replica counts as lost by design
+			return
+		}
+	}
+	c.failf(node, "would let an operator discard the intact quorum of group %d; reports: %+v", g.index, g.reports)
 }

@@ -233,3 +233,48 @@ func TestAcceptDataLoss_DoesWithoutReplicasThatKeepFailing(t *testing.T) {
 	sim.awaitConvergence()
 	sim.nodes[0].requireKeyCounts("k", 0, probeKeys)
 }
+
+// Elections stall for long enough that the servers exchange reports. With four servers, each group
+// also has one that knows it only from those reports.
+func TestAcceptDataLoss_SparesLeaderlessGroupsWithQuorum(t *testing.T) {
+	check.Slow(t)
+	for name, harm := range map[string]func(*simNode){
+		"lost disk": func(node *simNode) {
+			loseDisks(node)
+			node.start()
+		},
+		"partition": func(node *simNode) { node.sim.isolate(node.index) },
+		"diverged majority": func(node *simNode) {
+			for _, diverged := range node.sim.nodes[:2] {
+				diverged.postToReplicas(func(g *group) { g.markDiverged("injected by test") })
+			}
+		},
+		"one panic everywhere": func(node *simNode) {
+			for _, failed := range node.sim.nodes {
+				failed.panicInGroup(0)
+			}
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			const stalledTicks = 2 * reportValidTicks
+			sim := newSimulationWithKeys(t, 1, 4)
+			sim.advance(1000)
+			sim.invariants.keepsQuorums = true
+			sim.restartAll()
+			for _, node := range sim.nodes {
+				node.postToReplicas(func(g *group) { g.mayVoteAtTick = g.engine.ticks + stalledTicks })
+			}
+			harm(sim.nodes[0])
+			sim.advance((stalledTicks - 1) * Tick.Milliseconds())
+			if leaderless := len(sim.nodes[1].engine.Status().Leaderless); leaderless != Groups {
+				t.Fatalf("%d groups have no leader, want %d", leaderless, Groups)
+			}
+			if resumed := sim.acceptDataLoss(); resumed != 0 {
+				t.Fatalf("%d groups resumed, although all have a quorum", resumed)
+			}
+			clear(sim.blockedLinks)
+			sim.awaitConvergence()
+			sim.nodes[0].requireKeyCounts("k", 0, probeKeys)
+		})
+	}
+}

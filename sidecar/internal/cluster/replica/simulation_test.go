@@ -309,6 +309,7 @@ const maxClientNodes = 4
 // runHistory runs all workloads under random faults and returns the consistency violations.
 func (sim *simulation) runHistory(ms int64, faults []fault) (violations []string) {
 	sim.t.Helper()
+	sim.invariants.keepsQuorums = true
 	var keys []*lockHistory
 	stopped := false
 	clients := sim.allNodes()

@@ -94,17 +94,22 @@ func (sim *simulation) pauseDuringTransfer() (end func()) {
 	return func() {}
 }
 
+// provokeDivergence partitions a server for ms, while the agents send it writes that it cannot commit.
+func (sim *simulation) provokeDivergence(server *simNode, ms int64) {
+	sim.isolate(server.index)
+	for _, agent := range sim.agents {
+		sim.blockedLinks[[2]int{agent.index, server.index}] = false
+	}
+	sim.advance(ms)
+	clear(sim.blockedLinks)
+}
+
 // crashDuringResync lets a partitioned leader return with uncommitted writes. One of its successors
 // then reaches only that server, and crashes before it has rebuilt its replicas.
 func (sim *simulation) crashDuringResync() (end func()) {
 	servers := sim.shuffledServers()
 	diverged, successor := servers[0], servers[1]
-	sim.isolate(diverged.index)
-	for _, agent := range sim.agents {
-		sim.blockedLinks[[2]int{agent.index, diverged.index}] = false
-	}
-	sim.advance(2000 + sim.random.Int64N(4000))
-	clear(sim.blockedLinks)
+	sim.provokeDivergence(diverged, 2000+sim.random.Int64N(4000))
 	sim.reachOnly(successor, diverged)
 	sim.advance(200 + sim.random.Int64N(400))
 	return sim.crashAndAwaitElections(successor)
@@ -155,4 +160,115 @@ func (sim *simulation) crashAndAwaitElections(crashed *simNode) (end func()) {
 		}
 	}
 	return crashed.start
+}
+
+// simTransfer is a snapshot transfer in progress.
+type simTransfer struct {
+	sim              *simulation
+	sender, receiver *simNode
+	from, to         *group // their replicas
+}
+
+// awaitTransfer runs the simulation until a server is waiting for the given shard of a snapshot. It
+// returns nil if that does not happen soon.
+func (sim *simulation) awaitTransfer(receiver *simNode, shard uint64) (transfer *simTransfer) {
+	sim.advanceUpTo(2000, func() bool {
+		for n, g := range receiver.engine.allGroups() {
+			if g.incoming == nil || g.incoming.shard != shard {
+				continue
+			}
+			if sender := sim.nodeByID(g.leader); sender != nil && sender.engine != nil {
+				transfer = &simTransfer{sim: sim, sender: sender, receiver: receiver, from: &sender.engine.groups[n], to: g}
+			}
+		}
+		return transfer != nil
+	})
+	return transfer
+}
+
+// duringSnapshot makes a server need snapshots, and interrupts one of them at a random shard. It
+// waits for all resynchronizations before and afterwards. Together with other faults, it could
+// otherwise make every replica of a group diverge, which takes an operator.
+func duringSnapshot(interrupt func(*simTransfer)) func(*simulation) func() {
+	return alone(func(sim *simulation) func() {
+		if !sim.advanceUpTo(3000, sim.areAllReplicasResynced) {
+			return nil
+		}
+		receiver := sim.randomServer()
+		sim.provokeDivergence(receiver, 1500)
+		transfer := sim.awaitTransfer(receiver, sim.random.Uint64N(shardsPerGroup+1))
+		if transfer == nil {
+			return nil
+		}
+		interrupt(transfer)
+		sim.advanceUpTo(10_000, sim.areAllReplicasResynced)
+		return func() {}
+	})
+}
+
+// areAllReplicasResynced reports whether no running replica is waiting for a snapshot.
+func (sim *simulation) areAllReplicasResynced() bool {
+	awaitsSnapshot := func(g *group) bool { return g.raft != nil && (g.isDiverged() || g.lacksCompactedEntries()) }
+	return !slices.ContainsFunc(sim.nodes, func(node *simNode) bool {
+		return node.engine != nil && node.engine.countGroups(awaitsSnapshot) > 0
+	})
+}
+
+func (t *simTransfer) chunkStream() *simStream {
+	return t.sim.link(t.sender, t.receiver).stream(Groups + t.to.index)
+}
+
+func (t *simTransfer) requestStream() *simStream {
+	return t.sim.link(t.receiver, t.sender).stream(controlStream)
+}
+
+// holdUntil holds back the messages of a stream until done returns true, for at most 4 s.
+func (sim *simulation) holdUntil(stream *simStream, done func() bool) {
+	sim.advanceUpTo(4000, func() bool {
+		stream.stalledUntil = sim.now + 2 // beyond the next step
+		return done()
+	})
+}
+
+// changeLeader makes the sender transfer its leadership. Either a chunk of the old term arrives
+// under the successor, or a request arrives when the sender leads again.
+func (t *simTransfer) changeLeader() {
+	e := t.sender.engine
+	term := t.from.term
+	stream := t.chunkStream()
+	isDue := func() bool { return t.to.term > term && t.to.incoming != nil }
+	if t.sim.random.IntN(2) == 0 {
+		stream = t.requestStream()
+		isDue = func() bool { return t.from.role == raft.StateLeader }
+	}
+	e.post(func() { e.draining = true })
+	t.sim.holdUntil(stream, func() bool { return t.from.term > term })
+	e.draining = false
+	t.sim.holdUntil(stream, isDue)
+}
+
+// restartOneSide crashes the sender or the receiver, or only its replica. A server is back before
+// the other side gives up on the transfer.
+func (t *simTransfer) restartOneSide() {
+	node := []*simNode{t.sender, t.receiver}[t.sim.random.IntN(2)]
+	if t.sim.random.IntN(3) == 0 {
+		node.panicInGroup(t.to.index)
+		return
+	}
+	node.kill()
+	node.start()
+}
+
+// stall stops the transfer until one side times out, and then delivers what was on its way.
+func (t *simTransfer) stall() {
+	sim := t.sim
+	resumeAt := sim.now + sim.random.Int64N(2000)
+	switch sim.random.IntN(3) {
+	case 0:
+		t.chunkStream().stalledUntil = resumeAt + snapshotReceiveTimeoutMillis
+	case 1:
+		t.receiver.pausedUntil = resumeAt + snapshotReceiveTimeoutMillis
+	default:
+		t.requestStream().stalledUntil = resumeAt + snapshotSendTimeoutMillis
+	}
 }

@@ -24,8 +24,9 @@ const (
 )
 
 type simStream struct {
-	queue  []simMessage
-	freeAt float64 // when the last message will have been sent, ms
+	queue        []simMessage
+	freeAt       float64 // when the last message will have been sent, ms
+	stalledUntil int64   // like that of the link, but the other streams keep flowing
 }
 
 type simMessage struct {
@@ -40,6 +41,13 @@ func (sim *simulation) link(from, to *simNode) *simLink {
 		sim.links[key] = &simLink{streams: make(map[int]*simStream)}
 	}
 	return sim.links[key]
+}
+
+func (link *simLink) stream(id int) *simStream {
+	if link.streams[id] == nil {
+		link.streams[id] = new(simStream)
+	}
+	return link.streams[id]
 }
 
 func (sim *simulation) isBlocked(from, to *simNode) bool {
@@ -93,11 +101,7 @@ func (node *simNode) enqueue(to *simNode, streamID, size int, receive func()) {
 	sim.bytes += size
 	node.traffic += size
 	to.traffic += size
-	stream := link.streams[streamID]
-	if stream == nil {
-		stream = new(simStream)
-		link.streams[streamID] = stream
-	}
+	stream := link.stream(streamID)
 	if len(stream.queue) == 0 && streamID != controlStream {
 		link.busyStreams++
 	}
@@ -124,7 +128,7 @@ func (node *simNode) deliver(to *simNode, link *simLink, streamID int) {
 	sim, stream := node.sim, link.streams[streamID]
 	for len(stream.queue) > 0 {
 		m := stream.queue[0]
-		at := max(m.arrivesAt, link.stalledUntil)
+		at := max(m.arrivesAt, link.stalledUntil, stream.stalledUntil)
 		if sim.now < to.pausedUntil { // its timers may fire before it reads
 			at = max(at, to.pausedUntil+sim.random.Int64N(5))
 		}

@@ -121,6 +121,9 @@ var simFaults = []fault{
 	{"pause during transfer", (*simulation).pauseDuringTransfer},
 	{"crash during resync", alone((*simulation).crashDuringResync)},
 	{"crash at end of move", alone((*simulation).crashAtEndOfMove)},
+	{"leader change during snapshot", duringSnapshot((*simTransfer).changeLeader)},
+	{"restart during snapshot", duringSnapshot((*simTransfer).restartOneSide)},
+	{"stall during snapshot", duringSnapshot((*simTransfer).stall)},
 	{"packet loss", func(sim *simulation) func() {
 		sim.lossRate = sim.random.Float64() / 5
 		return func() { sim.lossRate = 0 }
@@ -449,6 +452,9 @@ func TestSimulation_PreservesAcknowledgedWrites(t *testing.T) {
 	counts := make(map[string]int)
 	defer func() { t.Log(counts) }()
 	defer debug.SetGCPercent(debug.SetGCPercent(400))
+	faults := slices.DeleteFunc(slices.Clone(simFaults), func(f fault) bool {
+		return testing.Short() && strings.HasSuffix(f.name, "during snapshot") // they can prolong a history
+	})
 	for seed := *firstSeed; seed < *firstSeed+uint64(*seeds); seed++ {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			if seed > *firstSeed {
@@ -461,7 +467,7 @@ func TestSimulation_PreservesAcknowledgedWrites(t *testing.T) {
 			if path := os.Getenv("SIM_LOG"); path != "" {
 				defer func() { check.Must(t, os.WriteFile(path, []byte(sim.log.String()), 0o644)) }()
 			}
-			if violations := sim.runHistory(30_000, simFaults); len(violations) > 0 {
+			if violations := sim.runHistory(30_000, faults); len(violations) > 0 {
 				t.Errorf("%s\n%s", strings.Join(violations[:min(5, len(violations))], "\n"), sim.logTail())
 			}
 		})

@@ -1,6 +1,9 @@
 package command
 
-import "reflect"
+import (
+	"reflect"
+	"sync"
+)
 
 // A Command is a pointer to one of this package's request types. Executing it overwrites its
 // Response, so it must not be executed concurrently. The store copies the bytes that it retains.
@@ -39,6 +42,9 @@ type Header struct {
 	// Yield, if set, is called periodically by a long-running command while no shard is locked. If
 	// it returns false, the command stops with an incomplete response, which the caller must discard.
 	Yield func() bool `cbor:"-"`
+	// Section, if set, is a lock that the Executor holds to keep the command's records together. The
+	// store releases it while it evicts for a command that has not changed anything yet.
+	Section sync.Locker `cbor:"-"`
 	// Commits, if set, lets the Executor return before a change of values is persisted.
 	Commits *CommitGroup `cbor:"-"`
 }

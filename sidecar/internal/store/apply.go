@@ -153,7 +153,7 @@ func (s *Store) Apply(c command.Command) (r command.Result) {
 	r = s.runAndMerge(c)
 	for retries := 0; r.Reason == command.Full && retries < maxEvictionRetries; retries++ {
 		d := demandOf(c, &r)
-		if !s.newEvictor(h).makeRoom(d) {
+		if !s.evictBeforeRetry(h, d) {
 			r = s.runOnCredit(c, d, r)
 			break
 		}
@@ -167,6 +167,16 @@ func (s *Store) Apply(c command.Command) (r command.Result) {
 	r.Now = h.Now
 	finishResponse(c, h)
 	return r
+}
+
+// evictBeforeRetry makes room for a rejected command, and reports whether it has succeeded. That can
+// take a second for a large write, so it must not block the command's replication group.
+func (s *Store) evictBeforeRetry(h *command.Header, d demand) bool {
+	if h.Section != nil {
+		h.Section.Unlock()
+		defer h.Section.Lock()
+	}
+	return s.newEvictor(h).makeRoom(d)
 }
 
 func (s *Store) runAndMerge(c command.Command) command.Result {

@@ -121,8 +121,7 @@ func (c *responseCache) storeReplicated(r *replicapb.CachedResponse) {
 // applyOnce applies a command that has a request ID, or returns the response to an earlier attempt.
 func (g *gate) applyOnce(c command.Command) (r command.Result, err error) {
 	id := c.Head().RequestID
-	c.Head().Yield = nil // yielding would block the whole group
-	g.pending.runAtomically(func() {
+	g.pending.runAtomically(c, func() {
 		switch cached := g.responses.lookup(id.Client); {
 		case cached.seq < id.Seq:
 			r = g.engine.cfg.Store.ApplyWithClock(c, g.engine.shardClock)

@@ -83,3 +83,33 @@ func TestEviction_AdmittedWriteIsNotRefusedWhenLeaseExpires(t *testing.T) {
 		}
 	}
 }
+
+// A write of megabytes can evict small entries for longer than an election timeout.
+func TestEviction_DoesNotBlockEventLoop(t *testing.T) {
+	for _, op := range []command.Op{command.OpSet, command.OpSessionCommit} {
+		_, leader := newFullCache(t)
+		e := leader.engine
+		pending := &e.gateOf(0).pending
+		var free, blocked int
+		leader.store.OnShardChange(e.bufferRecord, func(shard int, admittedAt int64) bool {
+			if pending.atomicMu.TryLock() { // the event loop needs it to drain the buffer
+				pending.atomicMu.Unlock()
+				free++
+			} else {
+				blocked++
+			}
+			return e.mayEvict(shard, admittedAt)
+		})
+		value := setnx(nil, 2*targetEntryBytes).Value
+		_, _, err := e.executeAsLeader(withRequestID(commandtest.New(op, commandtest.Args{
+			"Keyspace": simKeyspace, "Key": keysInGroup(0, 1)[0], "Value": value, "TTLMillis": 60_000,
+		}), 1))
+		check.Must(t, err)
+		if free == 0 || blocked > 0 {
+			t.Errorf("%v: the event loop was blocked in %d of %d steps of the eviction", op, blocked, blocked+free)
+		}
+		if entries := pending.drain(); len(entries[len(entries)-1].data) < len(value) {
+			t.Errorf("%v: the response is not in the entry of the write", op)
+		}
+	}
+}

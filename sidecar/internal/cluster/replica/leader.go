@@ -112,8 +112,7 @@ func (e *Engine) applyCommand(
 	case hasID && isBatch:
 		return e.applyByGroup(batch, groups)
 	case properties.Atomic:
-		c.Head().Yield = nil // yielding would block the whole group
-		groups[0].pending.runAtomically(func() { r = e.cfg.Store.ApplyWithClock(c, e.shardClock) })
+		groups[0].pending.runAtomically(c, func() { r = e.cfg.Store.ApplyWithClock(c, e.shardClock) })
 		return r, nil
 	}
 	return e.cfg.Store.ApplyWithClock(c, e.shardClock), nil

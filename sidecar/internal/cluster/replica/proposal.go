@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/replica/replicapb"
+	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 )
 
 // targetEntryBytes is the payload size at which a new log entry is started between two commands.
@@ -70,17 +71,37 @@ func (p *proposalBuffer) nextRecord(size int) *recordBatch {
 	return batch
 }
 
-// runAtomically runs f and keeps all records that it produces in one entry.
-func (p *proposalBuffer) runAtomically(f func()) {
+// runAtomically calls apply, which executes c, and keeps the records of c in one entry. Other commands
+// can run while the store makes room for c, but attemptOrder holds back a retry of c itself.
+func (p *proposalBuffer) runAtomically(c command.Command, apply func()) {
+	h := c.Head()
+	h.Yield = nil // yielding would block the whole group
+	h.Section = atomicSection{buffer: p}
+	h.Section.Lock()
+	defer func() {
+		h.Section.Unlock()
+		h.Section = nil
+	}()
+	apply()
+}
+
+// atomicSection puts all records that are buffered while it is locked in one entry.
+type atomicSection struct{ buffer *proposalBuffer }
+
+func (s atomicSection) Lock() {
+	p := s.buffer
 	p.atomicMu.Lock()
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.atomicFrom = p.lastSeq.Load() + 1
+}
+
+func (s atomicSection) Unlock() {
+	p := s.buffer
 	defer p.atomicMu.Unlock()
 	p.mu.Lock()
-	p.atomicFrom = p.lastSeq.Load() + 1
-	p.mu.Unlock()
-	f()
-	p.mu.Lock()
+	defer p.mu.Unlock()
 	p.atomicFrom = 0
-	p.mu.Unlock()
 }
 
 // drain removes and returns all batches. It waits for a running atomic command to finish.

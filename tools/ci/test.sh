@@ -114,11 +114,15 @@ go_test_regular() { COATCHECK_TEST_DAEMON=$PWD/bin/coatcheck go_test -short="$sh
 
 run_simulation() { GOGC=400 go_test_regular ./sidecar/internal/store ./sidecar/internal/cluster/replica; }
 
+list_unit_packages() {
+    go list -f '{{if or .TestGoFiles .XTestGoFiles}}{{.ImportPath}}{{end}}' \
+        ./sidecar/... ./tools/... ./tests/{bench,internal}/... | grep -Ev '/(store|replica)$'
+}
+
 run_units() {
     local -a packages
-    mapfile -t packages < <(go list -f '{{if or .TestGoFiles .XTestGoFiles}}{{.ImportPath}}{{end}}' \
-        ./sidecar/... ./tools/... ./tests/{bench,internal}/... | grep -Ev '/(store|replica)$')
-    go_test_regular -p 4 "$@" "${packages[@]}"
+    mapfile -t packages < <(list_unit_packages)
+    go_test_regular -p 4 "${packages[@]}"
 }
 
 # run_named_tests DIRECTORY NAMES FLAG... fails if a test does not exist, which go test would ignore.
@@ -145,7 +149,11 @@ TestGuarantee6_Durability'
 # The simulated cluster and most tests of the store are single-threaded, and would take many minutes.
 run_race() {
     local store=./sidecar/internal/store
-    short=false CGO_ENABLED=1 run_units -race
+    local -a packages
+    mapfile -t packages < <(list_unit_packages | grep -v '/app$')
+    short=false CGO_ENABLED=1 go_test_regular -race -p 4 "${packages[@]}"
+    # It runs up to seven nodes in one process. Beside other packages, they miss the deadlines of requests.
+    short=false CGO_ENABLED=1 go_test_regular -race ./sidecar/internal/app
     CGO_ENABLED=1 run_named_tests "$store" "$(list_concurrent_tests "$store")" -race
     # An agent and three servers. The tests in tests/cluster wait for balanced leadership, which servers
     # this slow may never reach, because they put each other on probation.

@@ -134,6 +134,7 @@ type node struct {
 	zone       string
 	address    string
 	secretFile string
+	priority   []string         // see priorityCommand
 	netns      *harness.Process // keeps the network namespace alive; nil on loopback
 	pool       *harness.Pool
 }
@@ -145,6 +146,7 @@ func (cl *cluster) newNode(r role) *node {
 	n := &node{
 		Daemon: harness.NewDaemon(cl.t, ""), cluster: cl, index: index, role: r,
 		name: fmt.Sprint(r, index), address: fmt.Sprint(cl.subnet, ".", index+1), secretFile: cl.secretFile,
+		priority: priorityCommand(),
 	}
 	cl.t.Cleanup(func() { // a graceful stop would wait for leadership transfers
 		if n.Running() {
@@ -198,7 +200,7 @@ const shortProbation = 500 * time.Millisecond
 func (n *node) start() {
 	cl := n.cluster
 	cl.t.Helper()
-	n.Wrapper = append(priorityCommand(), n.netnsCommand()...)
+	n.Wrapper = slices.Concat(n.priority, n.netnsCommand())
 	if n.role == roleServer {
 		n.Wrapper = append(n.Wrapper, fsyncDelayCommand(cl.t, cl.config.fsyncDelay)...)
 	}

@@ -153,6 +153,11 @@ func TestJoin_DoesNotStallClients(t *testing.T) {
 	n.mustStop()
 	harness.Must(t, os.RemoveAll(n.dataDir()))
 	syscall.Sync() // flush pending I/O, because the nodes share a disk
+	if longMode {
+		// The joining server would have a host of its own. Here, it must not take CPU time from
+		// the leaders, whose writes slow down while they collect the garbage of the transfer.
+		n.priority = nil
+	}
 	stopProbe := cl.startLatencyProbe(cl.nodesExcept(n)...)
 	stopHostProbe := startHostProbe(t)
 	start := time.Now()

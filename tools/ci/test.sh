@@ -27,7 +27,7 @@ node           test             one real daemon with php-fpm and the CLI
 cluster        test             real clusters under faults
 compat         test             comparisons with files, Redis and the frameworks'"'"' own drivers
 dist           -                the documentation and the installation script
-full           test,alerts,databases  all of the above with their long scenarios; full/SUITE selects one (needs root; 35 minutes)
+full           test,alerts,databases  all of the above with their long scenarios; full/SUITE selects one (needs root; 45 minutes)
 race           test             the Go packages and a real cluster, with the race detector
 memory         test,valgrind    the extension'"'"'s memory ownership tests under Valgrind
 all-memory     test,valgrind    every test of the extension under Valgrind
@@ -46,7 +46,7 @@ docker         -                the images and both Compose files (needs root)
 fuzz           test             all fuzz targets, with generated inputs
 chaos          test             power failures, 200 crashes, 5,000 PHP faults, full-size floods and 5 million bots (needs root)
 chaos-cluster  test,alerts      long faults in real clusters; CLUSTER_SEED replays one (needs root)
-seeds          -                2,000 histories of faults in the simulated cluster
+seeds          -                2,000 histories of faults in the simulated cluster (1 hour)
 soak           test             paced PHP traffic, under which resource use must level off; SOAK_DURATION shortens it (1 hour)
 soak-limit     test             a cluster at its memory limit, with failing servers, beside Redis; SOAK_DURATION shortens it (30 minutes)
 '

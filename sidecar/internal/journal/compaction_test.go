@@ -80,6 +80,23 @@ func TestCompaction_FollowsLiveDataWhileIdle(t *testing.T) {
 	}
 }
 
+// Enabling encryption on a new installation takes such a snapshot.
+func TestReserve_StaysSmallAfterSnapshotOfUnusedStore(t *testing.T) {
+	cfg, disk := newFaultyDisk(t, t.TempDir())
+	disk.SetCapacity(16 << 20)
+	s, j := mustOpen(t, cfg)
+	defer crash(j)
+	check.Must(t, j.Snapshot())
+	if used := disk.Used(); used > idleDiskBytes {
+		t.Errorf("an unused store takes %d bytes", used)
+	}
+	set(t, s, j, "k", "1")
+	tick(j)
+	if used := disk.Used(); used > idleDiskBytes {
+		t.Errorf("one value takes %d bytes", used)
+	}
+}
+
 // No tick occurs, as if the whole flood arrived within one.
 func TestCompaction_PrecedesFullDisk(t *testing.T) {
 	const capacity, liveSessions = 2 << 20, 64

@@ -42,7 +42,9 @@ func (c *compactor) compact() error {
 		return err
 	}
 	estimate = max(estimate, c.store.EstimateSnapshotSize(c.cfg.PersistValues))
-	c.sizeFactor = max(1, float64(size)/float64(estimate))
+	if estimate > 0 { // it is 0 until the store has a tenant
+		c.sizeFactor = max(1, float64(size)/float64(estimate))
+	}
 	c.cfg.Metrics.snapshot.Observe(time.Since(start).Seconds())
 	removed := c.removeSupersededFiles(cut.number)
 	c.writer.discount(cut)

@@ -69,9 +69,13 @@ func TestCompression_CanChangeAtRestart(t *testing.T) {
 				t.Errorf("with %q, the value written with %q differs", setting, settings[earlier])
 			}
 		}
-		before := d.Reporters()[0].Metric("coatcheck_journal_written_bytes_total")
+		// In a cluster, this server may be outside the quorum that acknowledges a write.
+		store := d.Reporters()[0]
+		store.AwaitMetric("coatcheck_values", float64(i))
+		before := store.Metric("coatcheck_journal_written_bytes_total")
 		d.MustCall("kv.set", "key", fmt.Sprint(i), "value", value)
-		sizes = append(sizes, d.Reporters()[0].Metric("coatcheck_journal_written_bytes_total")-before)
+		store.AwaitMetric("coatcheck_values", float64(i+1))
+		sizes = append(sizes, store.Metric("coatcheck_journal_written_bytes_total")-before)
 		d.Kill()
 	}
 	if none, s2, zstd := sizes[0], sizes[1], sizes[2]; none < float64(len(value)) || s2 >= none*7/8 || zstd >= s2 {

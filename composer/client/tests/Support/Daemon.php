@@ -74,18 +74,34 @@ final class Daemon
             $this->settings,
             "$this->directory/log",
         );
-        self::eventually('the daemon listens', function (): bool {
-            $connection = @stream_socket_client("unix://$this->socket", $errno, $errorMessage, 1.0);
-            return $connection !== false && fclose($connection);
-        });
+        self::eventually('the daemon has started', $this->hasStarted(...));
+    }
+
+    /**
+     * A daemon answers pings during startup, while it still rejects other requests. Readiness would
+     * be too strict, because a cluster's nodes are not ready until the bootstrap.
+     */
+    private function hasStarted(): bool
+    {
+        $response = $this->tryAdminGet('/readyz');
+        return $response !== null && !str_contains($response, 'the daemon is starting');
     }
 
     /** Returns the response of the /metrics endpoint. */
     public function metrics(): string
     {
-        $connection = stream_socket_client("unix://$this->directory/admin.sock");
-        fwrite($connection, "GET /metrics HTTP/1.0\r\n\r\n");
-        return (string) stream_get_contents($connection);
+        return $this->tryAdminGet('/metrics') ?? throw new \RuntimeException('the admin endpoint did not respond');
+    }
+
+    /** Returns the raw HTTP response, or null if there is none. */
+    private function tryAdminGet(string $path): ?string
+    {
+        $connection = @stream_socket_client("unix://$this->directory/admin.sock");
+        if ($connection === false) {
+            return null;
+        }
+        fwrite($connection, "GET $path HTTP/1.0\r\n\r\n");
+        return stream_get_contents($connection) ?: null;
     }
 
     public function pid(): int

@@ -261,8 +261,17 @@ func TestDiskFull_AllServersRecoverAfterExpiry(t *testing.T) {
 	for i := 0; err == nil; i++ {
 		_, err = first.Call("session.import", "id", fmt.Sprint("bot", i), "data", data, "ttl_ms", 20_000)
 	}
+	// Writes fail as soon as two disks are full, so the third may have room until it gets its ballast.
+	harness.Eventually(t, waitTimeout, "the disks of a quorum are full", func() (bool, string) {
+		full := 0
+		for _, n := range cl.nodes {
+			if strings.Contains(n.Log(), "no space left on device") {
+				full++
+			}
+		}
+		return full > len(cl.nodes)/2, fmt.Sprintf("%d are full, and the flood ended with: %v", full, err)
+	})
 	for _, n := range cl.nodes {
-		n.AwaitLog("no space left on device")
 		n.Kill()
 		err := os.WriteFile(filepath.Join(n.dataDir(), "ballast"), make([]byte, diskBytes), 0o600)
 		if !errors.Is(err, syscall.ENOSPC) {
@@ -273,7 +282,11 @@ func TestDiskFull_AllServersRecoverAfterExpiry(t *testing.T) {
 		n.start()
 	}
 	for _, n := range cl.nodes {
-		n.awaitMetricAbove("coatcheck_journal_disk_free_bytes", diskBytes*5/8)
+		// If a server's reserve did not fit, the ballast has taken a quarter of its disk.
+		ballast, err := os.Stat(filepath.Join(n.dataDir(), "ballast"))
+		harness.Must(t, err)
+		const maxUsedBytes = diskBytes * 3 / 8 // less than the flood's sessions take
+		n.awaitMetricAbove("coatcheck_journal_disk_free_bytes", float64(diskBytes-maxUsedBytes-ballast.Size()))
 	}
 	cl.awaitBalanced(waitTimeout, cl.nodes...)
 	first.callWithRetry("session.commit", "id", "new", "data", data, "ttl_ms", 3_600_000)

@@ -87,6 +87,7 @@ func writeBlockingRoute(text *strings.Builder, route status.BlockingRoute) {
 		fmt.Fprintf(table, "  \tand %d more\n", route.MoreWaiters)
 	}
 	if route.Holds > 0 {
+		fmt.Fprintf(table, "  Lock held:\t%d times, for %s on average\n", route.Holds, status.FormatMillis(route.HeldMS/int64(route.Holds)))
 		fmt.Fprintf(table, "  Session unchanged:\t%d of %d times\n", route.Unchanged, route.Holds)
 	}
 	if s := route.Suggestion; s != nil {

@@ -165,7 +165,7 @@ func TestSuggestion_RequiresThatRouteNeverChangedSession(t *testing.T) {
 		if s := suggestion(); s != nil {
 			t.Errorf("%q: %v before any hold has ended", name, s)
 		}
-		f.RecordHold(route("export"), ParseFramework([]byte(name)), false)
+		f.RecordHold(route("export"), ParseFramework([]byte(name)), 0, false)
 		f.RecordChange(route("cart"))
 		if s := suggestion(); s == nil || s.Code != code {
 			t.Errorf("%q: suggestion = %v, want %s", name, s, code)
@@ -181,7 +181,7 @@ func TestSuggestion_RequiresThatRouteNeverChangedSession(t *testing.T) {
 func TestSuggestion_IsWithheldIfChangeMayBeUnknown(t *testing.T) {
 	f := newFixture()
 	f.block("export", route("cart"), 10)
-	f.RecordHold(route("export"), Laravel, false)
+	f.RecordHold(route("export"), Laravel, 0, false)
 	incomplete := BuildReport(Query{}, func(q Query) Sample {
 		sample := f.Sample(q)
 		sample.Missing = []string{"web2"}
@@ -193,7 +193,7 @@ func TestSuggestion_IsWithheldIfChangeMayBeUnknown(t *testing.T) {
 
 	f.nowMS += interval.Milliseconds()
 	for i := range maxUserEntries {
-		f.RecordHold(route(fmt.Sprint(i)), Laravel, false)
+		f.RecordHold(route(fmt.Sprint(i)), Laravel, 0, false)
 	}
 	f.RecordChange(route("export"))
 	if s := f.report().Routes[0].Suggestion; s != nil {
@@ -206,7 +206,7 @@ func TestRecorder_BoundsRoutesPerTenantAndUser(t *testing.T) {
 	const routes = 3 * maxUserEntries
 	for i := range routes {
 		f.block(fmt.Sprint("holder", i), route(fmt.Sprint("waiter", i)), 1)
-		f.RecordHold(route(fmt.Sprint("holder", i)), PlainPHP, false)
+		f.RecordHold(route(fmt.Sprint("holder", i)), PlainPHP, 0, false)
 	}
 	if b := f.currentBucket("shop"); len(b.blocking.entries) != maxUserEntries+1 || len(b.usage.entries) != maxUserEntries+1 {
 		t.Errorf("%d pairs and %d routes, want %d and the overflow", len(b.blocking.entries), len(b.usage.entries), maxUserEntries)
@@ -271,10 +271,10 @@ func TestRecorder_FloodingUsersLeaveRoomForOthers(t *testing.T) {
 func TestSuggestion_IsWithheldIfTenantHadNoRoomForChange(t *testing.T) {
 	f := newFixture()
 	f.block("export", route("cart"), 10)
-	f.RecordHold(route("export"), Laravel, false)
+	f.RecordHold(route("export"), Laravel, 0, false)
 	f.nowMS += interval.Milliseconds()
 	for i := range maxTenantEntries {
-		f.RecordHold(routeOfUser(fmt.Sprint(i), "cart"), Laravel, false)
+		f.RecordHold(routeOfUser(fmt.Sprint(i), "cart"), Laravel, 0, false)
 	}
 	f.RecordChange(route("export"))
 	if s := f.report().Routes[0].Suggestion; s != nil {
@@ -313,6 +313,6 @@ func BenchmarkRecordCycle(b *testing.B) {
 	b.ReportAllocs()
 	for b.Loop() {
 		r.RecordChange(cart)
-		r.RecordHold(cart, PlainPHP, true)
+		r.RecordHold(cart, PlainPHP, 0, true)
 	}
 }

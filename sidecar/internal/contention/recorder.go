@@ -69,10 +69,13 @@ type Usage struct {
 	Changes   int `cbor:"3,keyasint,omitzero"` // with or without the lock
 	// Framework is the highest that the route's holds have stated.
 	Framework Framework `cbor:"4,keyasint,omitzero"`
+	// Held is the total duration of the holds.
+	Held time.Duration `cbor:"5,keyasint,omitzero"`
 }
 
 func (u *Usage) add(other Usage) {
 	u.Holds += other.Holds
+	u.Held += other.Held
 	u.Unchanged += other.Unchanged
 	u.Changes += other.Changes
 	u.Framework = max(u.Framework, other.Framework)
@@ -105,9 +108,17 @@ func NewRecorder(now func() time.Duration) *Recorder {
 	}
 }
 
+// RecordDenial counts a request of route that did not wait for holder, as a failed wait of no time.
+func (r *Recorder) RecordDenial(route Route, holder string) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	pair := Pair{Holder: route.named(holder), Waiter: route.Name}
+	r.currentBucket(route.Tenant).blocking.ensureEntry(pair).add(Blocking{Waits: 1, Failed: 1})
+}
+
 // RecordHold counts a session lock that route no longer holds.
-func (r *Recorder) RecordHold(route Route, framework Framework, changed bool) {
-	usage := Usage{Holds: 1, Framework: framework}
+func (r *Recorder) RecordHold(route Route, framework Framework, held time.Duration, changed bool) {
+	usage := Usage{Holds: 1, Held: held, Framework: framework}
 	if !changed {
 		usage.Unchanged = 1
 	}

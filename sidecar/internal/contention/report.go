@@ -97,7 +97,7 @@ func BuildReport(q Query, collect func(Query) Sample) *status.Contention {
 		totals[pair.Holder] = blocking
 	}
 	holders := slices.SortedFunc(maps.Keys(totals), func(a, b Route) int {
-		return cmp.Or(cmp.Compare(totals[b].Waited, totals[a].Waited), compareRoutes(a, b))
+		return cmp.Or(cmp.Compare(totals[b].Waited, totals[a].Waited), cmp.Compare(totals[b].Waits, totals[a].Waits), compareRoutes(a, b))
 	})
 	holders = holders[:min(len(holders), status.MaxBlockingRoutes)]
 
@@ -128,7 +128,7 @@ func BuildReport(q Query, collect func(Query) Sample) *status.Contention {
 
 func describeRoute(holder Route, total Blocking, usage Usage, waiters []status.BlockedRoute) status.BlockingRoute {
 	slices.SortFunc(waiters, func(a, b status.BlockedRoute) int {
-		return cmp.Or(cmp.Compare(b.WaitedMS, a.WaitedMS), cmp.Compare(a.Route, b.Route))
+		return cmp.Or(cmp.Compare(b.WaitedMS, a.WaitedMS), cmp.Compare(b.Waits, a.Waits), cmp.Compare(a.Route, b.Route))
 	})
 	listed := waiters[:min(len(waiters), status.MaxBlockedRoutes)]
 	return status.BlockingRoute{
@@ -141,6 +141,7 @@ func describeRoute(holder Route, total Blocking, usage Usage, waiters []status.B
 		FailedWaits: total.Failed,
 		MaxBlocked:  total.MaxBlocked,
 		Holds:       usage.Holds,
+		HeldMS:      roundUp(usage.Held),
 		Unchanged:   usage.Unchanged,
 		Waiters:     listed,
 		MoreWaiters: len(waiters) - len(listed),

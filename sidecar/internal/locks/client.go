@@ -415,7 +415,7 @@ func (l *Locker) recordHoldEnd(h *heldLock) {
 	}
 	if h.granted && h.session {
 		mayHaveChanged := h.changed.Load() || h.abandoned.Load() // a killed holder may have meant to write
-		l.contention.RecordHold(h.route(), h.request.Framework, mayHaveChanged)
+		l.contention.RecordHold(h.route(), h.request.Framework, time.Since(h.acquiredAt), mayHaveChanged)
 	}
 }
 

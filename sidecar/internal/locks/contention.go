@@ -19,6 +19,13 @@ func (l *Locker) BeginWait(cmd command.Acquirer, blocker *command.Holder, now in
 	return wait
 }
 
+// RecordDenial records that cmd found its lock held, and continues without waiting for it.
+func (l *Locker) RecordDenial(cmd command.Acquirer) {
+	if holder := cmd.LockGrant().Holder; holder != nil {
+		l.contention.RecordDenial(contention.RouteOf(cmd, cmd.LockClaim().Client), holder.Client.Route)
+	}
+}
+
 // observeHolder records what the result of c reveals about the holder of a lock. Every release
 // makes the first waiter poll, so this includes the holders on other nodes.
 func (l *Locker) observeHolder(c command.Command, r command.Result) {

@@ -27,8 +27,9 @@ type BlockingRoute struct {
 	FailedWaits int   `json:"failed_waits"` // timed out, canceled or failed; included in Waits
 	MaxBlocked  int   `json:"max_blocked"`  // concurrent waiters on one node
 
-	Holds     int `json:"holds"`     // of session locks, contended or not
-	Unchanged int `json:"unchanged"` // holds that did not change the session
+	Holds     int   `json:"holds"`     // of session locks, contended or not
+	HeldMS    int64 `json:"held_ms"`   // their total duration
+	Unchanged int   `json:"unchanged"` // holds that did not change the session
 
 	Waiters     []BlockedRoute `json:"waiters"` // by descending WaitedMS
 	MoreWaiters int            `json:"more_waiters"`

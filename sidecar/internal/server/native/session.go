@@ -74,9 +74,10 @@ func sessionOpen(c *conn, req wire.SessionOpenRequest) (wire.SessionOpenResponse
 	client := cmd.Client
 	id := string(req.ID)
 	return acquireOrWait(c, cmd, req.WaitMillis, func(res acquireResult) (wire.SessionOpenResponse, error) {
-		// A migration's trial probes each lock before it waits.
-		isProbe := readIfBusy && res.waited == 0
-		if res.Status == command.Busy && !isProbe {
+		// A migration's trial never waits, and would log ordinary overlaps for weeks.
+		if res.Status == command.Busy && readIfBusy && res.waited == 0 {
+			c.s.locker.RecordDenial(res.cmd)
+		} else if res.Status == command.Busy {
 			c.logBusy(id, client, res)
 			if !readIfBusy {
 				return wire.SessionOpenResponse{}, busyError(&res)

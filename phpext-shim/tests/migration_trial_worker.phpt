@@ -1,5 +1,5 @@
 --TEST--
-A trial waits once for a hung daemon, leaves no lock behind, and tries again in a worker's next request
+A trial waits once for a hung daemon, leaves no lock behind, and tries again later
 --FILE--
 <?php
 require __DIR__ . '/migration.inc';
@@ -30,7 +30,7 @@ echo $worker->readLine();
 drain_log();
 $site->daemon->suspend();
 $worker->resume();
-echo $worker->readLine(), substr_count(drain_log(), 'has given up on the daemon'), "\n";
+echo $worker->readLine(), substr_count(drain_log(), 'failed to'), "\n";
 $site->daemon->resume();
 wait_until(fn () => $site->daemon->countLocks() === 0, 'the release');
 echo $site->describe('abc'), "\n";
@@ -42,6 +42,6 @@ $worker->resume();
 echo $worker->wait();
 ?>
 --EXPECT--
-20
+1
 ["n|i:20;",null]
 no timeout

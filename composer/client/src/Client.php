@@ -4,7 +4,6 @@ declare(strict_types=1);
 
 namespace Coatcheck\Client;
 
-use Coatcheck\Client\Migration\TrialTransport;
 use Coatcheck\Client\Testing\InMemoryTransport;
 use Coatcheck\Client\Transport\ConnectionPool;
 use Coatcheck\Client\Transport\ExtensionTransport;
@@ -76,7 +75,6 @@ final class Client implements ClientInterface
         RequestContext::reset();
         ExtensionTransport::endRequest();
         ConnectionPool::endRequest();
-        TrialTransport::endRequest();
         if (class_exists(InMemoryTransport::class, false)) {
             InMemoryTransport::endRequest();
         }

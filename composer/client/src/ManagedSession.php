@@ -240,7 +240,7 @@ final class ManagedSession
         return $this->lockState === SessionLockState::Denied;
     }
 
-    /** Like lacksLock(), but false in a trial, which logs a message of its own. */
+    /** Like lacksLock(), but false in a trial, which has not waited. */
     public function shouldLogLockTimeout(): bool
     {
         return $this->lacksLock() && $this->options->stage !== Stage::Trial;

@@ -21,7 +21,7 @@ return [
     // Writes sessions both to the store that SESSION_DRIVER names and to coatcheck.
     'migration' => [
 
-        // "trial" reads the old store, and gives up on coatcheck after 250 ms. "shadow" reads the old
+        // "trial" reads the old store, and gives up on coatcheck after 50 ms. "shadow" reads the old
         // store too, but waits for coatcheck. "live" reads coatcheck. Null turns dual writes off.
         'stage' => env('COATCHECK_MIGRATION_STAGE'),
     ],

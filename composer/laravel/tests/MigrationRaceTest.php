@@ -95,7 +95,7 @@ final class MigrationRaceTest extends DifferentialTestCase
         });
 
         TestEnvironment::skipIfTrialTimedOut($this->readLog());
-        self::assertStringMatchesFormat('[%s] coatcheck migration (trial): route %s would block %s', trim($this->readLog()));
+        self::assertSame('', $this->readLog());
         self::assertSame([], $this->log->lines);
         self::assertSame(2, self::serveUnblocked($host, $id, static fn (Store $session) => $session->get('cart')));
     }

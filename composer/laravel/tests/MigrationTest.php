@@ -5,6 +5,7 @@ declare(strict_types=1);
 namespace Coatcheck\Laravel\Tests;
 
 use Coatcheck\Client\Client;
+use Coatcheck\Client\Migration\TrialTransport;
 use Coatcheck\Client\SessionHandle;
 use Coatcheck\Client\Tests\Support\Daemon;
 use Coatcheck\Client\Tests\Support\Thrown;
@@ -170,10 +171,11 @@ final class MigrationTest extends LaravelTestCase
 
         $start = microtime(true);
         $this->visit($id, static fn (Store $session) => $session->put('cart', 1), $config + $this->configure('trial'));
+        (new \ReflectionProperty(TrialTransport::class, 'pausedUntil'))->setValue(null, null); // for the next tests
 
         self::assertLessThan(15, microtime(true) - $start);
         self::assertStringContainsString('cart', file_get_contents("$this->directory/$id"));
-        self::assertStringContainsString('failed to read session ' . SessionHandle::of($id), $this->readLog());
+        self::assertStringContainsString('failed to reach coatcheck', $this->readLog());
     }
 
     public function testCustomDriverIsWrapped(): void

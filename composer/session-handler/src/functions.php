@@ -4,6 +4,7 @@ declare(strict_types=1);
 
 namespace Coatcheck\Session;
 
+use Coatcheck\Client\IniSettings;
 use Coatcheck\Client\Migration\DualWriteHandler;
 use Coatcheck\Client\Migration\Stage;
 use Coatcheck\InvalidArgumentException;
@@ -63,6 +64,10 @@ if (!\function_exists(__NAMESPACE__ . '\\register')) {
                 . 'session_start(), and turn session.auto_start off');
         }
         $old = OldHandler::validate($old);
+        if ((string) ($options['prefix'] ?? IniSettings::get('prefix')) === '') {
+            throw new InvalidArgumentException('migrate() requires the option "prefix"; set it to a name that only this '
+                . "site uses, so that sites do not accept each other's cookies");
+        }
         $coatcheck = new Handler($options, $stage);
         $isSavePathAddress = OldHandler::isSavePathAddress();
         // As in register(), there is no shutdown function.

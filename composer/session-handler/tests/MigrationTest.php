@@ -288,7 +288,9 @@ final class MigrationTest extends MigrationTestCase
         self::assertSame('2', $request->body());
         self::assertStringNotContainsString('PHPSESSID', $request->wait());
         self::assertSame('3', $this->start($stage, 'count,regenerate')->body());
-        self::assertSame(2, substr_count($this->readLog(), "($stage): failed to read session " . SessionHandle::of(self::ID)));
+        $failure = $stage === 'trial' ? 'reach coatcheck' : 'read session ' . SessionHandle::of(self::ID);
+        $sharesPause = $stage === 'trial' && $store === 'php';
+        self::assertSame($sharesPause ? 1 : 2, substr_count($this->readLog(), "($stage): failed to $failure"));
         self::assertStringNotContainsString(self::ID, $this->readLog());
     }
 
@@ -330,11 +332,12 @@ final class MigrationTest extends MigrationTestCase
         // If it did, skipIfTrialTimedOut() would hide that from the other tests.
         Daemon::eventually('a request gets every response in time', function (): bool {
             file_put_contents($this->ini['error_log'], '');
+            array_map(rmdir(...), glob("$this->directory/coatcheck-trial-*"));
             $this->start('trial', 'count,close,start,regenerate,close,start,reset,abort,start,close,start,destroy', id: 'other')->wait();
             $this->start('trial', 'count')->wait();
             return !str_contains($this->readLog(), 'failed to');
         });
-        self::assertStringContainsString('would block', $this->readLog());
+        self::assertNotEmpty($this->client->call('server.status', ['contention' => true])['contention']['routes']);
     }
 
     /** @dataProvider fileStores */
@@ -349,8 +352,9 @@ final class MigrationTest extends MigrationTestCase
         $this->assertTrialWaitsOnlyOnce();
 
         $this->assertBothStoresHave('n|i:100;');
-        $this->assertOnlyLogLineMatches('(trial): route %s/migrate.php would block on session ' . SessionHandle::of(self::ID)
-            . ': pid %d (cli, export) has held the lock for %f s');
+        self::assertSame('', $this->readLog());
+        $route = $this->client->call('server.status', ['contention' => true])['contention']['routes'][0];
+        self::assertSame(['export', 101], [$route['route'], $route['failed_waits']]);
         $this->start('trial', 'destroy')->wait();
         $this->assertBothStoresHave(null);
     }
@@ -369,7 +373,7 @@ final class MigrationTest extends MigrationTestCase
 
         self::assertSame(['2', '2'], [$late->body(), $this->start('shadow', '')->body()]);
         $this->assertBothStoresHave('n|i:2;');
-        $this->assertOnlyLogLineMatches('(trial): route %s would block %s');
+        self::assertSame('', $this->readLog());
     }
 
     /** @return iterable<string, array{string, string}> */
@@ -404,7 +408,7 @@ final class MigrationTest extends MigrationTestCase
         $this->assertTrialWaitsOnlyOnce();
 
         self::assertSame('n|i:100;', $this->readOldStore());
-        self::assertStringContainsString('(trial): failed to read session ' . SessionHandle::of(self::ID), $this->readLog());
+        $this->assertOnlyLogLineMatches('(trial): failed to reach coatcheck; skipping it for 10 s: %s');
     }
 
     /** @dataProvider fileStores */
@@ -416,28 +420,12 @@ final class MigrationTest extends MigrationTestCase
         $request = $this->startPaused('trial', 'count,pause,abort,start,pause');
         $this->daemon->pause();
         $this->resumeHolder();
-        Daemon::eventually('the request gives up', fn () => str_contains($this->readLog(), 'failed to read'));
+        Daemon::eventually('the request gives up', fn () => str_contains($this->readLog(), 'failed to reach'));
         $this->daemon->resume();
 
         Daemon::eventually('the lock is released', fn () => $this->countLocks() === 0);
         $this->resumeHolder('holder-next');
         self::assertSame('empty', $request->body());
-    }
-
-    /** @dataProvider fileStores */
-    #[DataProvider('fileStores')]
-    public function testTrialOfWorkerTriesAgainInNextRequest(string $store): void
-    {
-        TestEnvironment::skipInQuickTier();
-        $this->useStore($store);
-        $this->daemon->kill();
-        $worker = $this->startPaused('trial', 'count,close,pause,end-request,start,count');
-        $this->daemon->restart();
-        $this->awaitDaemon();
-        $this->resumeHolder();
-
-        self::assertSame('2', $worker->body());
-        $this->assertBothStoresHave('n|i:2;');
     }
 
     /** @dataProvider fileStores */
@@ -459,21 +447,7 @@ final class MigrationTest extends MigrationTestCase
         $this->assertBothStoresHave('n|i:1;');
     }
 
-    /** With the temporary copy, the waiter could regenerate its ID and stay logged in. */
-    public function testTrialKeepsLogoutOfRedisWithLock(): void
-    {
-        $this->useStore('redis');
-        $this->ini += ['redis.session.locking_enabled' => '1', 'redis.session.lock_retries' => '-1'];
-        $this->start('shadow', 'count')->wait();
-        $holder = $this->startPaused('shadow', 'pause,destroy');
-        $waiter = $this->start('trial', 'regenerate');
-        Daemon::eventually('the request waits or gives up', fn () => $this->client->status()['waiters'] === 1 || $this->readLog() !== '');
-        $this->resumeHolder();
-
-        self::assertSame(['1', 'empty'], [$holder->body(), $waiter->body()]);
-    }
-
-    /** Any of the configured timeouts would take 20 s or more, and so would 250 ms for each reopening. */
+    /** Any of the configured timeouts would take 20 s or more. */
     private function assertTrialWaitsOnlyOnce(): void
     {
         $this->ini += ['coatcheck.timeout_ms' => '20000', 'coatcheck.connect_timeout_ms' => '20000'];

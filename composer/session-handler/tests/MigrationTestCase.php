@@ -54,8 +54,9 @@ abstract class MigrationTestCase extends SessionTestCase
         $this->useDaemon([]);
         $this->store = $store;
         $this->directory = realpath(dirname($this->daemon->socket));
-        $this->prefix = $this->directory;
-        $this->ini = ['session.save_path' => $this->directory, 'error_log' => "$this->directory/php.log"];
+        $this->prefix = "$this->directory//shop";
+        $this->ini = ['session.save_path' => $this->directory, 'error_log' => "$this->directory/php.log", 'coatcheck.prefix' => 'shop'];
+        $this->ini['sys_temp_dir'] = $this->directory;
         touch($this->ini['error_log']);
         $this->awaitDaemon();
         if ($store === 'redis') {
@@ -161,7 +162,6 @@ abstract class MigrationTestCase extends SessionTestCase
         $socket = "$this->directory/redis.sock";
         $this->redis = new ServerProcess(['redis-server', '--port', '0', '--unixsocket', $socket, '--save', '', '--dir', $this->directory]);
         Daemon::eventually('Redis listens', static fn () => @stream_socket_client("unix://$socket") !== false);
-        $this->prefix = 'shop';
-        $this->ini = ['session.save_path' => "unix://$socket", 'coatcheck.prefix' => $this->prefix] + $this->ini;
+        $this->ini['session.save_path'] = "unix://$socket"; // sys_temp_dir then selects the namespace
     }
 }

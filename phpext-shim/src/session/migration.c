@@ -5,7 +5,7 @@
  * same rules for handlers written in PHP:
  *
  *  - Every stage reads coatcheck first and writes it last. Its lock therefore covers the old store,
- *    and hosts in different stages exclude each other, until a trial gives up (see trial.h).
+ *    and hosts in different stages exclude each other, except in a trial (see trial.h).
  *  - The primary gets the calls that it would get alone, and its results, warnings and exceptions
  *    reach the application. The secondary's failures are only logged.
  *  - A store that could not be read is not written, but a logout is still attempted there.
@@ -24,6 +24,7 @@
 
 #define COAT_CAUSE_MAX 400
 #define COAT_LOG_LINE_MAX 1024
+#define COAT_LOG_INTERVAL_MS 10000
 
 typedef enum {
 	COAT_STAGE_TRIAL,
@@ -53,6 +54,8 @@ ZEND_TLS struct {
 	coat_store old;
 	coat_store coatcheck;
 	zend_string *read_id; /* the session to which the stores' data belongs, or NULL */
+	int64_t next_failure_log_ms;
+	int64_t next_missing_log_ms;
 } migration;
 
 static bool coat_is_live(void)
@@ -88,34 +91,11 @@ static coat_session *coat_find_session(zend_string *id)
 	return session && session->is_loaded && coat_is_current(session, id) ? session : NULL;
 }
 
-/* A request that has waited for the lock of phpredis or memcached finds no session after a logout.
- * With files, or without a lock, it gets the data that the temporary copy has. */
-static bool coat_old_store_reads_after_locking(void)
-{
-	const char *name = migration.old.module->s_name;
-
-	if (strcmp(name, "memcached") == 0) {
-		return coat_is_ini_enabled("memcached.sess_locking");
-	}
-	/* phpredis parses its setting as a number. */
-	return strcmp(name, "redis") == 0 && zend_ini_long(ZEND_STRL("redis.session.locking_enabled"), false) != 0;
-}
-
 static bool coat_uses_temporary_copy(zend_string *id)
 {
 	const coat_session *session = coat_find_session(id);
 
-	if (!session || session->copy == 0) {
-		return false;
-	}
-	return migration.stage != COAT_STAGE_TRIAL || !coat_old_store_reads_after_locking();
-}
-
-static bool coat_was_denied_lock(zend_string *id)
-{
-	const coat_session *session = coat_find_session(id);
-
-	return session && session->lock == COAT_LOCK_DENIED;
+	return session && session->copy != 0;
 }
 
 static bool coat_was_read(zend_string *id)
@@ -140,8 +120,7 @@ static void coat_discard_read(void)
 	coat_replace_string(&migration.coatcheck.data, NULL);
 }
 
-/* Writes one line to PHP's error log without calling the application's error handler. */
-static ZEND_ATTRIBUTE_FORMAT(printf, 1, 2) void coat_log(const char *format, ...)
+void coat_migration_log(const char *format, ...)
 {
 	char line[COAT_LOG_LINE_MAX];
 	size_t length = snprintf(line, sizeof(line), "coatcheck migration (%s): ", coat_stage_names[migration.stage]);
@@ -154,17 +133,31 @@ static ZEND_ATTRIBUTE_FORMAT(printf, 1, 2) void coat_log(const char *format, ...
 	php_log_err_with_severity(line, LOG_WARNING);
 }
 
+/* Without error_log, messages share nginx's buffer with the headers, and a few of them cause a 502. */
+static bool coat_claim_log_line(int64_t *next_ms)
+{
+	if (coat_now_ms() < *next_ms) {
+		return false;
+	}
+	*next_ms = coat_now_ms() + COAT_LOG_INTERVAL_MS;
+	return true;
+}
+
 /* `id` is NULL if the failure concerns no particular session. */
 static void coat_log_failure(const char *action, zend_string *id, const char *cause)
 {
+	bool is_paused = migration.stage == COAT_STAGE_TRIAL && coat_trial_is_paused();
 	zend_string *redacted;
 
+	if (is_paused || !coat_claim_log_line(&migration.next_failure_log_ms)) {
+		return;
+	}
 	if (!id || ZSTR_LEN(id) == 0) {
-		coat_log("failed to %s sessions in %s: %.*s", action, coat_secondary_name(), COAT_CAUSE_MAX, cause);
+		coat_migration_log("failed to %s sessions in %s: %.*s", action, coat_secondary_name(), COAT_CAUSE_MAX, cause);
 		return;
 	}
 	redacted = php_str_to_str(cause, strlen(cause), ZSTR_VAL(id), ZSTR_LEN(id), ZEND_STRL("[ID]"));
-	coat_log("failed to %s session %s in %s: %.*s", action, coat_handle_of(ZSTR_VAL(id), ZSTR_LEN(id)).text,
+	coat_migration_log("failed to %s session %s in %s: %.*s", action, coat_handle_of(ZSTR_VAL(id), ZSTR_LEN(id)).text,
 		coat_secondary_name(), COAT_CAUSE_MAX, ZSTR_VAL(redacted));
 	zend_string_release(redacted);
 }
@@ -207,7 +200,7 @@ static void coat_mask_passwords(int type, zend_string *file, uint32_t line, zend
 }
 
 /* Reports whether coatcheck, as the secondary, has rejected a write for a reason that needs no
- * operator: it would undo a login or logout, or a trial has given up on the lock. */
+ * operator: it would undo a login or logout, or a trial was denied the lock. */
 static bool coat_is_expected_rejection(const coat_store_call *call)
 {
 	const char *reason = COAT_G(session_error);
@@ -249,26 +242,6 @@ static void coat_read_store(coat_store *store, zend_string *id)
 	}
 }
 
-/* A trial waits only for a lock that it has found to be held. The daemon also uses a request's lock
- * wait to outlast an election, which would double the time until the trial gives up. */
-static void coat_wait_for_lock_in_trial(zend_string *id)
-{
-	coat_session *session = coat_find_session(id);
-
-	session->settings.lock_wait_ms = coat_trial_lock_wait_ms();
-	coat_set_data(session, NULL); /* a second copy would count against memory_limit */
-	coat_read_store(&migration.coatcheck, id);
-	session->settings.lock_wait_ms = 0;
-	if (coat_was_denied_lock(id)) {
-		char route[COAT_ROUTE_MAX + 1];
-
-		coat_trial_give_up_on_locks();
-		coat_get_route(route);
-		coat_log("route %s would block on session %s: %s", route, coat_handle_of(ZSTR_VAL(id), ZSTR_LEN(id)).text,
-			session->holder);
-	}
-}
-
 static void coat_compare_stores(zend_string *id)
 {
 	if (!coat_were_both_read(id)) {
@@ -276,8 +249,8 @@ static void coat_compare_stores(zend_string *id)
 	}
 	if (!coat_stores_differ(id)) { /* a second copy would count against memory_limit */
 		coat_replace_string(&migration.old.data, zend_string_copy(migration.coatcheck.data));
-	} else if (ZSTR_LEN(coat_secondary()->data) == 0) {
-		coat_log(
+	} else if (ZSTR_LEN(coat_secondary()->data) == 0 && coat_claim_log_line(&migration.next_missing_log_ms)) {
+		coat_migration_log(
 			"session %s was missing from %s", coat_handle_of(ZSTR_VAL(id), ZSTR_LEN(id)).text, coat_secondary_name());
 	}
 }
@@ -286,9 +259,6 @@ static void coat_compare_stores(zend_string *id)
 static zend_string *coat_read_both(zend_string *id)
 {
 	coat_read_store(&migration.coatcheck, id);
-	if (migration.stage == COAT_STAGE_TRIAL && coat_was_denied_lock(id) && !coat_trial_has_given_up_on_locks()) {
-		coat_wait_for_lock_in_trial(id);
-	}
 	if (coat_uses_temporary_copy(id)) {
 		return migration.coatcheck.data;
 	}
@@ -556,7 +526,12 @@ PS_WRITE_FUNC(coatcheck_migration)
 
 PS_UPDATE_TIMESTAMP_FUNC(coatcheck_migration)
 {
-	return coat_save(COAT_STORE_TOUCH, key, val, maxlifetime);
+	/* An extension that encrypts in read and write passes plain text here. */
+	zend_string *data = zend_string_copy(coat_was_read(key) && coat_primary()->data ? coat_primary()->data : val);
+	zend_result result = coat_save(COAT_STORE_TOUCH, key, data, maxlifetime);
+
+	zend_string_release(data);
+	return result;
 }
 
 PS_DESTROY_FUNC(coatcheck_migration)

@@ -25,7 +25,6 @@
 #include "src/session/handle.h"
 #include "src/session/label.h"
 #include "src/session/migration.h"
-#include "src/session/trial.h"
 #include "php_coatcheck.h"
 #include "php_coatcheck_compat.h"
 #include "zend_observer.h"
@@ -167,7 +166,6 @@ void coat_reset_session_history(void)
 {
 	COAT_G(created_id)[0] = '\0';
 	COAT_G(has_read_session) = false;
-	coat_trial_reset();
 }
 
 static zend_long coat_maxlifetime(void)
@@ -175,7 +173,7 @@ static zend_long coat_maxlifetime(void)
 	return zend_ini_long(ZEND_STRL("session.gc_maxlifetime"), 0);
 }
 
-bool coat_is_ini_enabled(const char *name)
+static bool coat_is_ini_enabled(const char *name)
 {
 	zend_ini_entry *entry = zend_hash_str_find_ptr(EG(ini_directives), name, strlen(name));
 
@@ -313,7 +311,7 @@ PS_READ_FUNC(coatcheck)
 		}
 		return FAILURE;
 	}
-	if (session->lock == COAT_LOCK_DENIED && !session->settings.is_trial) { /* a trial has its own message */
+	if (session->lock == COAT_LOCK_DENIED && !session->settings.is_trial) { /* a trial has not waited */
 		coat_report_lock_timeout(session);
 	}
 	if (session->record == COAT_RECORD_MISSING && coat_is_strict_mode()) {
@@ -422,6 +420,9 @@ PS_UPDATE_TIMESTAMP_FUNC(coatcheck)
 
 	if (session && session->pid != coat_pid) {
 		return SUCCESS; /* the parent process extends the lifetime */
+	}
+	if (session && session->is_loaded && coat_is_current(session, key)) {
+		val = session->data; /* an extension that encrypts in read and write passes plain text here */
 	}
 	return ps_write_coatcheck(mod_data, key, val, maxlifetime);
 }

@@ -74,9 +74,6 @@ void coat_reset_session_history(void);
  * the cookie if the session is empty, but fails every request with that cookie if the read fails. */
 bool coat_may_validate_by_reading(void);
 
-/* Returns false if the setting does not exist. */
-bool coat_is_ini_enabled(const char *name);
-
 /* Accepts the same IDs as the files handler. */
 bool coat_id_is_valid(zend_string *id);
 
@@ -131,10 +128,6 @@ void coat_abandon_token(coat_session *session);
 
 /* Takes ownership of `data`, which may be NULL. */
 void coat_set_data(coat_session *session, zend_string *data);
-
-/* Sets `route` to $_SERVER['COATCHECK_ROUTE'] or the script file. It is never the URL, because paths and
- * queries can contain secrets. */
-void coat_get_route(char route[COAT_ROUTE_MAX + 1]);
 
 /* Returns the innermost stack frame of the named internal function, or NULL. */
 zend_execute_data *coat_find_call_frame(const char *function);

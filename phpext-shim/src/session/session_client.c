@@ -153,7 +153,9 @@ static bool coat_generate_token(coat_session *session)
 	return true;
 }
 
-void coat_get_route(char route[COAT_ROUTE_MAX + 1])
+/* Sets `route` to $_SERVER['COATCHECK_ROUTE'] or the script file. It is never the URL, because paths and
+ * queries can contain secrets. */
+static void coat_get_route(char route[COAT_ROUTE_MAX + 1])
 {
 	/* Looking up $_SERVER directly does not populate it for a script that never uses it. */
 	zval *server = zend_hash_str_find_deref(&EG(symbol_table), ZEND_STRL("_SERVER"));

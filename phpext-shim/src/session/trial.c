@@ -1,11 +1,11 @@
 #include "src/session/trial.h"
+#include "src/session/migration.h"
 #include "php_coatcheck.h"
 
-#define COAT_TRIAL_TIMEOUT_MS 250
-#define COAT_TRIAL_RETRY_DELAY_MS 10000
+#define COAT_TRIAL_TIMEOUT_MS 50
+#define COAT_TRIAL_PAUSE_S 10
 
-ZEND_TLS int64_t coat_retry_locks_at_ms;
-ZEND_TLS int64_t coat_retry_daemon_at_ms;
+ZEND_TLS int64_t coat_paused_until_ms;
 
 void coat_trial_apply(coat_settings *settings)
 {
@@ -30,43 +30,33 @@ static bool coat_execute_without_waiting(coat_batch *batch)
 		batch->timeout_ms = 0;
 		return coat_batch_execute(batch);
 	}
-	coat_error_set(batch->err, COAT_ERROR_CONNECTION,
-		"%s: this request has given up on the daemon after an earlier failure; nothing was sent", batch->method);
+	coat_error_set(batch->err, COAT_ERROR_CONNECTION, "%s: the trial is paused; nothing was sent", batch->method);
 	return false;
+}
+
+static void coat_start_pause(coat_connection *conn, const coat_error *err)
+{
+	coat_paused_until_ms = coat_now_ms() + COAT_TRIAL_PAUSE_S * 1000LL;
+	coat_migration_log("failed to reach coatcheck; skipping it for %d s: coatcheck at %s: %s", COAT_TRIAL_PAUSE_S,
+		conn->socket, err->message);
 }
 
 bool coat_trial_execute(coat_batch *batch)
 {
 	batch->fail_fast = true;
-	if (coat_now_ms() < coat_retry_daemon_at_ms) {
+	if (coat_trial_is_paused()) {
 		return coat_execute_without_waiting(batch);
 	}
 	if (coat_batch_execute(batch)) {
 		return true;
 	}
 	if (coat_is_outage(batch->err)) {
-		coat_retry_daemon_at_ms = coat_now_ms() + COAT_TRIAL_RETRY_DELAY_MS;
+		coat_start_pause(batch->conn, batch->err);
 	}
 	return false;
 }
 
-zend_long coat_trial_lock_wait_ms(void)
+bool coat_trial_is_paused(void)
 {
-	return MIN(COAT_G(settings).lock_wait_ms, COAT_TRIAL_TIMEOUT_MS);
-}
-
-bool coat_trial_has_given_up_on_locks(void)
-{
-	return coat_now_ms() < coat_retry_locks_at_ms;
-}
-
-void coat_trial_give_up_on_locks(void)
-{
-	coat_retry_locks_at_ms = coat_now_ms() + COAT_TRIAL_RETRY_DELAY_MS;
-}
-
-void coat_trial_reset(void)
-{
-	coat_retry_locks_at_ms = 0;
-	coat_retry_daemon_at_ms = 0;
+	return coat_now_ms() < coat_paused_until_ms;
 }

@@ -118,11 +118,10 @@ func TestDualWrites_TrialReportsPageThatFetchesItsOwnSite(t *testing.T) {
 		if s == stageBefore {
 			return
 		}
-		message := regexp.MustCompile(`coatcheck migration \(trial\): route \S*count.php would block on session .*fetch.php`)
 		entry := regexp.MustCompile(`fetch.php .*\n.*failed: [1-9]`)
-		harness.Eventually(t, harness.Timeout, "the log and the report name the routes", func() (bool, string) {
-			log, report := legacy.pool.Log(), legacy.reportContention()
-			return message.MatchString(log) && entry.MatchString(report), log + report
+		harness.Eventually(t, harness.Timeout, "the report names the route", func() (bool, string) {
+			report := legacy.reportContention()
+			return entry.MatchString(report), report
 		})
 	})
 }

@@ -288,7 +288,9 @@ func TestDualWrites_SurviveFaults(t *testing.T) {
 
 			m.deployEverywhere(stageTrial)
 			m.requireTrialGivesUpOnElection(cluster)
+			time.Sleep(trialPause)
 			m.requireTrialGivesUpOnKilledAgents()
+			time.Sleep(trialPause)
 			v := m.logIn()
 			for _, agent := range agents {
 				agent.Pause(t)
@@ -302,14 +304,16 @@ func TestDualWrites_SurviveFaults(t *testing.T) {
 				agent.Resume()
 			}
 			cluster.BreakQuorum(agents[0])
+			time.Sleep(trialPause)
 			m.requirePromptPages("no quorum")
+			time.Sleep(trialPause)
 			for _, agent := range agents {
 				agent.Stop()
 				agent.Launch()
 				agent.AwaitSocket(t, agent.Socket())
 			}
 			m.requirePromptPages("an agent that has started without a quorum")
-			if len(m.findMessages("failed to read session")) == 0 {
+			if len(m.findMessages("failed to reach coatcheck")) == 0 {
 				t.Error("the outages were not logged")
 			}
 		})
@@ -352,6 +356,9 @@ func (m *migratingSite) requireTrialGivesUpOnKilledAgents() {
 		h.daemon.Start()
 	}
 }
+
+// trialPause is how long a trial skips coatcheck after a fault. It would not notice the next one meanwhile.
+const trialPause = 10 * time.Second
 
 // maxTrialPage leaves room for a busy machine, but not for the waits of the other stages.
 const maxTrialPage = 2 * time.Second

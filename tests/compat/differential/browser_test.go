@@ -23,8 +23,6 @@ type deployment struct {
 	name  string
 	pools []*harness.Pool
 	nodes []*harness.Daemon // nil with the files handler
-
-	hasTrial bool // whether a pool waits only trialLockWait for the daemon's lock
 }
 
 // browser runs a script against a deployment, with one cookie jar.
@@ -167,10 +165,6 @@ func (b *browser) execute(step string) string {
 	if mayBlock && b.site.nodes != nil {
 		b.awaitWaiterCount(r.node)
 	}
-	var waiters []*request
-	if b.site.hasTrial && destroysSession(operation) {
-		waiters = b.listWaitersOnNodes()
-	}
 	if operation != "resume" {
 		b.checkWaiters()
 		b.send(r, operation)
@@ -189,7 +183,6 @@ func (b *browser) execute(step string) string {
 		outcome, details = b.awaitState(r)
 	}
 	b.log[len(b.log)-1] = fmt.Sprintf("%-24s %s  %s", step, outcome, details)
-	b.skipIfWaitHasExpired(waiters)
 	return outcome
 }
 
@@ -269,7 +262,6 @@ func (b *browser) isBlockedOnFile(r *request) bool {
 }
 
 // countExtraWaiters returns the number of waiters on a node, minus those known to be blocked there.
-// A trial's waiter moves from the node to the file, so the node is checked last.
 func (b *browser) countExtraWaiters(node int) int64 {
 	var known int64
 	for _, r := range b.listWaitersOnNodes() {
@@ -288,18 +280,6 @@ func (b *browser) listWaitersOnNodes() (waiters []*request) {
 		}
 	}
 	return waiters
-}
-
-const trialLockWait = 250 * time.Millisecond
-
-// skipIfWaitHasExpired ends a script whose outcome is no longer determined. If the session is destroyed
-// while a trial's waiter moves from the node to the file, that request finds none, like a later arrival.
-func (b *browser) skipIfWaitHasExpired(waiters []*request) {
-	for _, r := range waiters {
-		if time.Since(r.sentAt) >= trialLockWait {
-			b.t.Skip("the machine is so busy that a trial may have given up on the lock during a logout")
-		}
-	}
 }
 
 // checkWaiters fails the test if a blocked request has proceeded early.

@@ -11,10 +11,7 @@ import (
 
 // startStage starts a pool that is migrating from the files in dir.
 func startStage(t *testing.T, h handler, stage string, daemon *harness.Daemon, dir string) *harness.Pool {
-	php := harness.PoolConfig{Workers: 4, Ini: []string{"session.save_path=" + dir, "coatcheck.migration_stage=" + stage}}
-	if stage == "impatient-trial" { // gives up on every lock, which a script otherwise rarely holds for long enough
-		php.Ini = append(php.Ini, "coatcheck.migration_stage=trial", "coatcheck.lock_wait=0")
-	}
+	php := harness.PoolConfig{Workers: 4, Ini: []string{"session.save_path=" + dir, "coatcheck.migration_stage=" + stage, "coatcheck.prefix=shop"}}
 	switch {
 	case stage == "before":
 		h = files
@@ -34,7 +31,7 @@ func startMigrations(t *testing.T, mixes [][]string) (reference *deployment, can
 	for _, h := range []handler{extension, composer} {
 		pools := make(map[string]*harness.Pool)
 		for _, mix := range mixes {
-			site := &deployment{name: fmt.Sprint(h, mix), hasTrial: slices.Contains(mix, "trial")}
+			site := &deployment{name: fmt.Sprint(h, mix)}
 			for _, stage := range mix {
 				if pools[stage] == nil {
 					pools[stage] = startStage(t, h, stage, daemon, dir)
@@ -53,7 +50,7 @@ func TestGeneratedScripts_DuringMigration(t *testing.T) {
 	check.Slow(t)
 	t.Parallel()
 	reference, candidates := startMigrations(t, [][]string{
-		{"trial"}, {"impatient-trial"}, {"shadow"}, {"live"}, {"before", "trial"}, {"shadow", "live"}, {"live", "after"},
+		{"trial"}, {"shadow"}, {"live"}, {"before", "trial"}, {"shadow", "live"}, {"live", "after"},
 	})
 	runGeneratedScripts(t, reference, candidates, differences)
 }
@@ -63,7 +60,7 @@ func TestGeneratedScripts_DuringMigration(t *testing.T) {
 func TestGeneratedScripts_TrialBesideShadow(t *testing.T) {
 	check.Slow(t)
 	t.Parallel()
-	reference, candidates := startMigrations(t, [][]string{{"impatient-trial", "shadow"}, {"trial", "shadow"}})
+	reference, candidates := startMigrations(t, [][]string{{"trial", "shadow"}})
 	waitsBehindOrphan := difference{applies: func(g *generator, r *request, operation string) bool {
 		return acquiresLock(operation) && slices.ContainsFunc(g.running, func(name string) bool {
 			other := g.request(name)

@@ -16,7 +16,7 @@ use Coatcheck\RefusedException;
  * The extension's coatcheck_migration follows the same rules for PHP's built-in handlers.
  *
  * - Every stage reads coatcheck first and writes it last. Its lock therefore covers the reads and
- *   writes of the old store, and hosts in different stages exclude each other, until a trial gives up.
+ *   writes of the old store, and hosts in different stages exclude each other, except in a trial.
  * - The primary's results, warnings and exceptions reach the application unchanged. The secondary's
  *   never do; see StoreGuard.
  * - A store that could not be read is not written, but a logout is still attempted there.

@@ -5,6 +5,7 @@ declare(strict_types=1);
 namespace Coatcheck\Client\Migration;
 
 use Coatcheck\Client\SessionHandle;
+use Coatcheck\Client\Transport\Deadline;
 
 /**
  * Keeps a store from affecting a request, and logs what that store has missed.
@@ -14,6 +15,10 @@ use Coatcheck\Client\SessionHandle;
 final class StoreGuard
 {
     private const MAX_CAUSE_BYTES = 400;
+    private const LOG_INTERVAL_SECONDS = 10;
+
+    /** @var array<string, Deadline> by the kind of message */
+    private array $silentUntil = [];
 
     public function __construct(private readonly Stage $stage, private readonly string $storeName)
     {
@@ -44,16 +49,26 @@ final class StoreGuard
             restore_error_handler();
         }
         self::restoreCookies($cookies);
-        if ($result === false) {
+        $isPaused = $this->stage === Stage::Trial && TrialTransport::isPaused();
+        if ($result === false && !$isPaused) {
             $object = $id === '' ? 'sessions' : 'session ' . SessionHandle::of($id);
-            $this->stage->log("failed to $action $object in $this->storeName: " . self::redact($cause, $id));
+            $this->log('failure', "failed to $action $object in $this->storeName: " . self::redact($cause, $id));
         }
         return $result;
     }
 
     public function logMissingSession(#[\SensitiveParameter] string $id): void
     {
-        $this->stage->log('session ' . SessionHandle::of($id) . " was missing from $this->storeName");
+        $this->log('missing', 'session ' . SessionHandle::of($id) . " was missing from $this->storeName");
+    }
+
+    /** Without error_log, messages share nginx's buffer with the headers, and a few of them cause a 502. */
+    private function log(string $kind, string $message): void
+    {
+        if (!isset($this->silentUntil[$kind]) || $this->silentUntil[$kind]->hasExpired()) {
+            $this->silentUntil[$kind] = Deadline::in(self::LOG_INTERVAL_SECONDS);
+            $this->stage->log($message);
+        }
     }
 
     /** Database libraries wrap an exception to add the query's parameters, which include the data. */

@@ -5,19 +5,19 @@ declare(strict_types=1);
 namespace Coatcheck\Client\Migration;
 
 use Coatcheck\Client\ConnectOptions;
-use Coatcheck\Client\LockHolder;
-use Coatcheck\Client\SessionHandle;
+use Coatcheck\Client\Process;
 use Coatcheck\Client\Transport\Deadline;
 use Coatcheck\Client\Transport\StreamTransport;
 use Coatcheck\Client\Transport\TransportInterface;
+use Coatcheck\Client\Transport\UnixSocket;
 use Coatcheck\ConnectionException;
 use Coatcheck\OutcomeUnknownException;
 use Coatcheck\TimeoutException;
 use Coatcheck\UnavailableException;
 
 /**
- * The session handler's transport in the trial stage. Once a PHP request has given up on a lock, it
- * waits for no other. Once it has given up on a response, it sends nothing more.
+ * The session handler's transport in the trial stage. It waits for no lock. Once it has given up on a
+ * response, it pauses: the site's requests send nothing for ten seconds.
  *
  * It has a stream connection of its own, even if the extension is loaded. Closing that releases the
  * session's lock without another wait, and affects neither the application's locks nor its cache.
@@ -26,14 +26,11 @@ use Coatcheck\UnavailableException;
  */
 final class TrialTransport implements TransportInterface
 {
-    private const TIMEOUT_MS = 250;
+    private const TIMEOUT_MS = 50;
+    private const PAUSE_SECONDS = 10;
 
-    /** When a worker tries again if it never announces the end of a request. */
-    private const RETRY_SECONDS = 10;
-
-    /** These are static because a request can have several handlers, such as one for each tenant. */
-    private static ?Deadline $skipsLockWaitsUntil = null;
-    private static ?Deadline $skipsRequestsUntil = null;
+    /** This is static because a request can have several handlers, such as one for each tenant. */
+    private static ?Deadline $pausedUntil = null;
 
     private ?StreamTransport $stream = null;
 
@@ -41,18 +38,17 @@ final class TrialTransport implements TransportInterface
     {
     }
 
-    public static function endRequest(): void
+    public static function isPaused(): bool
     {
-        self::$skipsLockWaitsUntil = null;
-        self::$skipsRequestsUntil = null;
+        return self::$pausedUntil !== null && !self::$pausedUntil->hasExpired();
     }
 
     public function call(string $method, array $params = []): mixed
     {
-        $mayWaitForLock = $method === 'session.open' && isset($params['wait_ms']);
-        return $this->sendOrGiveUp(
-            static fn (StreamTransport $stream) => $mayWaitForLock ? self::openSession($stream, $params) : $stream->call($method, $params),
-        );
+        if (isset($params['wait_ms'])) {
+            $params['wait_ms'] = 0;
+        }
+        return $this->sendOrGiveUp(static fn (StreamTransport $stream) => $stream->call($method, $params));
     }
 
     public function pipeline(array $calls): array
@@ -65,41 +61,25 @@ final class TrialTransport implements TransportInterface
         return $this->socket;
     }
 
-    /** @param array<string, mixed> $params */
-    private static function openSession(StreamTransport $stream, #[\SensitiveParameter] array $params): mixed
-    {
-        // The daemon would spend a lock wait on an election too, in addition to the timeout.
-        $response = $stream->call('session.open', ['wait_ms' => 0] + $params);
-        if (empty($response['timed_out']) || self::isPending(self::$skipsLockWaitsUntil)) {
-            return $response;
-        }
-        $response = $stream->call('session.open', ['wait_ms' => min($params['wait_ms'], self::TIMEOUT_MS)] + $params);
-        if (!empty($response['timed_out'])) {
-            self::$skipsLockWaitsUntil = Deadline::in(self::RETRY_SECONDS);
-            Stage::Trial->log(sprintf(
-                'route %s would block on session %s: %s',
-                $params['route'] ?? 'unknown script',
-                SessionHandle::of($params['id']),
-                LockHolder::describe($response['holder'] ?? null),
-            ));
-        }
-        return $response;
-    }
-
     /** @param \Closure(StreamTransport): mixed $send */
     private function sendOrGiveUp(\Closure $send): mixed
     {
-        if (self::isPending(self::$skipsRequestsUntil)) {
+        if ($this->stream === null && !self::isPaused() && $this->hasRecentMarker()) {
+            self::$pausedUntil = Deadline::in(self::PAUSE_SECONDS);
+        }
+        if (self::isPaused()) {
             $this->disconnect();
-            throw new ConnectionException("coatcheck at $this->socket: this request has given up on the daemon; nothing was sent");
+            throw new ConnectionException("coatcheck at $this->socket: the trial is paused; nothing was sent");
         }
         $timeouts = ['connect_timeout' => self::TIMEOUT_MS / 1000, 'timeout' => self::TIMEOUT_MS / 1000];
         $this->stream ??= new StreamTransport(new ConnectOptions($this->socket, $timeouts, failsFast: true));
         try {
             return $send($this->stream);
         } catch (ConnectionException | OutcomeUnknownException | TimeoutException | UnavailableException $exception) {
-            self::$skipsRequestsUntil = Deadline::in(self::RETRY_SECONDS);
+            self::$pausedUntil = Deadline::in(self::PAUSE_SECONDS);
             $this->disconnect();
+            Stage::Trial->log('failed to reach coatcheck; skipping it for ' . self::PAUSE_SECONDS . " s: {$exception->getMessage()}");
+            Process::suppressWarnings($this->renewMarker(...));
             throw $exception;
         }
     }
@@ -110,8 +90,22 @@ final class TrialTransport implements TransportInterface
         $this->stream = null;
     }
 
-    private static function isPending(?Deadline $deadline): bool
+    /** php-fpm keeps no variable between requests. Each user has a marker, because only its owner can renew it. */
+    private function markerPath(): string
     {
-        return $deadline !== null && !$deadline->hasExpired();
+        $user = function_exists('posix_geteuid') ? posix_geteuid() : PHP_SAPI;
+        return sys_get_temp_dir() . "/coatcheck-trial-$user-" . md5(__DIR__ . $this->socket);
+    }
+
+    private function hasRecentMarker(): bool
+    {
+        return abs(time() - (int) UnixSocket::readModificationTime($this->markerPath())) < self::PAUSE_SECONDS;
+    }
+
+    /** The marker is a directory, because touch() would follow another user's symbolic link. */
+    private function renewMarker(): void
+    {
+        rmdir($this->markerPath());
+        mkdir($this->markerPath(), 0o700);
     }
 }

@@ -74,15 +74,11 @@ final class TestEnvironment
 
     /**
      * Skips the rest of a test that needs a responsive daemon, if PHP's log shows that a response took
-     * longer than a trial waits. A busy machine can cause that, and no setting extends the 250 ms.
+     * longer than a trial waits. A busy machine can cause that, and no setting extends the 50 ms.
      */
     public static function skipIfTrialTimedOut(string $log): void
     {
-        preg_match_all('/\(trial\): failed to .*/', $log, $matches);
-        $failures = $matches[0];
-        // A release times out silently, so only its consequence is logged.
-        $hasReleaseTimedOut = str_contains($failures[0] ?? '', 'has given up on the daemon');
-        if ($hasReleaseTimedOut || preg_grep('/no response within/', $failures) !== []) {
+        if (preg_match('/\(trial\): failed to reach .*no response within/', $log) === 1) {
             Assert::markTestSkipped('the machine is so busy that a trial has given up on the daemon');
         }
     }

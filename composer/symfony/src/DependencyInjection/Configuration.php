@@ -96,7 +96,7 @@ final class Configuration implements ConfigurationInterface
         // Scalar nodes would reject an optional environment variable, as in %env(default::STAGE)%.
         $section->children()->variableNode('stage')
             ->info('Writes sessions both to framework.session.handler_id and to coatcheck. trial: read the old store, '
-                . 'and give up on coatcheck after 250 ms; shadow: read the old store; live: read coatcheck.')
+                . 'and give up on coatcheck after 50 ms; shadow: read the old store; live: read coatcheck.')
             ->defaultNull();
         return $section;
     }

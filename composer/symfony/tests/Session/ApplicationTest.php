@@ -350,7 +350,6 @@ final class ApplicationTest extends TestCase
         self::assertStringContainsString('cart', file_get_contents(self::$directory . "/sess_$id"));
         $log = file_get_contents(self::$directory . '/log');
         TestEnvironment::skipIfTrialTimedOut($log);
-        self::assertStringContainsString('coatcheck migration (trial): route set would block', $log);
         self::assertStringNotContainsStringIgnoringCase('failed', $log);
     }
 

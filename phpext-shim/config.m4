@@ -44,6 +44,7 @@ if test "$PHP_COATCHECK" != "no"; then
       src/client/liveness.c
       src/client/message.c
       src/client/region.c
+      src/session/functions.c
       src/session/handle.c
       src/session/label.c
       src/session/migration.c

@@ -1,6 +1,5 @@
-#include "php_coatcheck.h"
-#include "php_coatcheck_compat.h"
 #include "src/save_path.h"
+#include "php_coatcheck_compat.h"
 
 /* The session.save_path that Debian and Ubuntu compile into PHP. */
 #define COAT_DEFAULT_DIRECTORY "/var/lib/php/sessions"
@@ -46,32 +45,18 @@ static bool coat_is_default_directory(const char *directory)
 	return coat_resolve_path(COAT_DEFAULT_DIRECTORY, resolved) && strcmp(directory, resolved) == 0;
 }
 
-bool coat_apply_save_directory(coat_settings *settings, const char *save_path)
+bool coat_resolve_save_directory(const char *save_path, char directory[MAXPATHLEN])
 {
-	char directory[MAXPATHLEN];
 	const char *path = coat_skip_files_option(coat_skip_files_option(save_path));
-	size_t length;
 
 	if (*path == '\0') {
 		path = COAT_INI_STRING("sys_temp_dir");
 	}
-	if (*path == '\0') {
-		return true;
-	}
-	if (!coat_resolve_path(path, directory)) {
+	if (*path != '\0' && !coat_resolve_path(path, directory)) {
 		return false;
 	}
-	if (coat_is_default_directory(directory)) {
-		return true;
+	if (*path == '\0' || coat_is_default_directory(directory)) {
+		directory[0] = '\0';
 	}
-	length = strlen(directory);
-	if (settings->prefix_length > 0) {
-		/* A canonical path never contains "//", so the combination is unambiguous. */
-		memmove(settings->prefix + length + 2, settings->prefix, settings->prefix_length);
-		memcpy(settings->prefix + length, "//", 2);
-		settings->prefix_length += 2;
-	}
-	memcpy(settings->prefix, directory, length);
-	settings->prefix_length += length;
 	return true;
 }

@@ -6,10 +6,10 @@
 #ifndef COATCHECK_SAVE_PATH_H
 #define COATCHECK_SAVE_PATH_H
 
-#include "src/settings.h"
+#include "php.h"
 
-/* Qualifies settings->prefix with the directory in "[DEPTH;[MODE;]]DIRECTORY", unless it is the
- * default directory. Returns false if the path is too long, or is relative and does not exist. */
-bool coat_apply_save_directory(coat_settings *settings, const char *save_path);
+/* Sets `directory` to the canonical path in "[DEPTH;[MODE;]]DIRECTORY", or to "" for the default
+ * directory. Returns false if the path is too long, or is relative and does not exist. */
+bool coat_resolve_save_directory(const char *save_path, char directory[MAXPATHLEN]);
 
 #endif

@@ -169,6 +169,27 @@ static bool coat_is_socket(const char *path)
 	return path[0] == '/' && stat(path, &info) == 0 && S_ISSOCK(info.st_mode);
 }
 
+/* Qualifies settings->prefix with the directory, unless that is the default one. */
+static bool coat_apply_save_directory(coat_settings *settings, const char *save_path)
+{
+	char directory[MAXPATHLEN];
+	size_t length;
+
+	if (!coat_resolve_save_directory(save_path, directory)) {
+		return false;
+	}
+	length = strlen(directory);
+	if (length > 0 && settings->prefix_length > 0) {
+		/* A canonical path never contains "//", so the combination is unambiguous. */
+		memmove(settings->prefix + length + 2, settings->prefix, settings->prefix_length);
+		memcpy(settings->prefix + length, "//", 2);
+		settings->prefix_length += 2;
+	}
+	memcpy(settings->prefix, directory, length);
+	settings->prefix_length += length;
+	return true;
+}
+
 bool coat_settings_load(coat_settings *settings, const char *save_path, char *error, size_t size)
 {
 	const char *path = save_path ? save_path : "";

@@ -68,6 +68,12 @@ check_c() {
         --enable=warning,performance,portability --suppressions-list=tools/ci/cppcheck.txt "${sources[@]}"
 }
 
+# A source file and its header count as one module. tsort fails if modules include each other.
+check_c_includes() {
+    (cd phpext-shim && grep -r --include='*.[ch]' '^#include "src/' src) |
+        sed -E 's/\.[ch]:#include "(.*)\.h"/ \1/' | tsort >/dev/null
+}
+
 check_php() {
     local -a sources
     mapfile -t sources < <(list_files 'tools/demo/*.php' 'tests/*.php' 'composer/*.php')
@@ -82,6 +88,7 @@ run_check shellcheck check_shell
 run_check clang-format check_c_format
 run_check phpext-shim/gen-arginfo.sh phpext-shim/gen-arginfo.sh --check
 run_check cppcheck check_c
+run_check tsort check_c_includes
 run_check mkdocs mkdocs build
 if command -v phpcs >/dev/null; then
     run_check phpcs check_php

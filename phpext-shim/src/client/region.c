@@ -212,7 +212,7 @@ static bool coat_find_entry(const coat_region *region, coat_region_lookup *looku
 
 /* The lease is loaded before the counters, because the daemon increments the group's counter
  * before it publishes a lease that follows a gap. */
-static bool coat_is_current(const coat_region_header *header, const coat_region_entry *entry, int64_t now_ms)
+static bool coat_is_entry_valid(const coat_region_header *header, const coat_region_entry *entry, int64_t now_ms)
 {
 	uint32_t sum;
 
@@ -245,7 +245,7 @@ bool coat_region_read(
 	 * before this point and are checked after it, so this is the instant of the read. */
 	now_ms = coat_region_clock_ms() + region->clock_offset_ms;
 	for (lookup = lookups; lookup < end; lookup++) {
-		if (!coat_is_current(coat_header(region), &lookup->entry, now_ms)) {
+		if (!coat_is_entry_valid(coat_header(region), &lookup->entry, now_ms)) {
 			return false;
 		}
 	}

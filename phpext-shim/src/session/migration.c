@@ -120,7 +120,8 @@ static void coat_discard_read(void)
 	coat_replace_string(&migration.coatcheck.data, NULL);
 }
 
-void coat_migration_log(const char *format, ...)
+/* Writes one line to PHP's error log without calling the application's error handler. */
+static ZEND_ATTRIBUTE_FORMAT(printf, 1, 2) void coat_log(const char *format, ...)
 {
 	char line[COAT_LOG_LINE_MAX];
 	size_t length = snprintf(line, sizeof(line), "coatcheck migration (%s): ", coat_stage_names[migration.stage]);
@@ -153,11 +154,11 @@ static void coat_log_failure(const char *action, zend_string *id, const char *ca
 		return;
 	}
 	if (!id || ZSTR_LEN(id) == 0) {
-		coat_migration_log("failed to %s sessions in %s: %.*s", action, coat_secondary_name(), COAT_CAUSE_MAX, cause);
+		coat_log("failed to %s sessions in %s: %.*s", action, coat_secondary_name(), COAT_CAUSE_MAX, cause);
 		return;
 	}
 	redacted = php_str_to_str(cause, strlen(cause), ZSTR_VAL(id), ZSTR_LEN(id), ZEND_STRL("[ID]"));
-	coat_migration_log("failed to %s session %s in %s: %.*s", action, coat_handle_of(ZSTR_VAL(id), ZSTR_LEN(id)).text,
+	coat_log("failed to %s session %s in %s: %.*s", action, coat_handle_of(ZSTR_VAL(id), ZSTR_LEN(id)).text,
 		coat_secondary_name(), COAT_CAUSE_MAX, ZSTR_VAL(redacted));
 	zend_string_release(redacted);
 }
@@ -250,7 +251,7 @@ static void coat_compare_stores(zend_string *id)
 	if (!coat_stores_differ(id)) { /* a second copy would count against memory_limit */
 		coat_replace_string(&migration.old.data, zend_string_copy(migration.coatcheck.data));
 	} else if (ZSTR_LEN(coat_secondary()->data) == 0 && coat_claim_log_line(&migration.next_missing_log_ms)) {
-		coat_migration_log(
+		coat_log(
 			"session %s was missing from %s", coat_handle_of(ZSTR_VAL(id), ZSTR_LEN(id)).text, coat_secondary_name());
 	}
 }

@@ -19,7 +19,4 @@ bool coat_migrates_from_files(void);
 /* Discards the stores that PHP did not close. It must not use the engine, which has shut down. */
 void coat_migration_cleanup(void);
 
-/* Writes one line to PHP's error log without calling the application's error handler. */
-ZEND_ATTRIBUTE_FORMAT(printf, 1, 2) void coat_migration_log(const char *format, ...);
-
 #endif

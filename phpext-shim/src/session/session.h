@@ -66,8 +66,7 @@ extern const ps_module coat_session_module;
 /* Frees a session that PHP did not close. It must not use the engine, which has shut down. */
 void coat_session_cleanup(void);
 
-/* Forgets which sessions this request has created and read, and what it has given up on, before a
- * worker's next request. */
+/* Forgets which sessions this request has created and read, before a worker's next request. */
 void coat_reset_session_history(void);
 
 /* SessionHandler has no validateId(), so a wrapper such as Symfony's reads the ID instead. It replaces

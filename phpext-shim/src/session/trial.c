@@ -1,10 +1,10 @@
 #include "src/session/trial.h"
-#include "src/session/migration.h"
 #include "php_coatcheck.h"
 
 #define COAT_TRIAL_TIMEOUT_MS 50
 #define COAT_TRIAL_PAUSE_S 10
 
+/* This outlives the PHP request. With threads, each has its own. */
 ZEND_TLS int64_t coat_paused_until_ms;
 
 void coat_trial_apply(coat_settings *settings)
@@ -34,11 +34,15 @@ static bool coat_execute_without_waiting(coat_batch *batch)
 	return false;
 }
 
-static void coat_start_pause(coat_connection *conn, const coat_error *err)
+static void coat_start_pause(const coat_batch *failed)
 {
+	zend_string *line = zend_strpprintf(0,
+		"coatcheck migration (trial): failed to reach coatcheck; skipping it for %d s: coatcheck at %s: %s",
+		COAT_TRIAL_PAUSE_S, failed->conn->socket, failed->err->message);
+
 	coat_paused_until_ms = coat_now_ms() + COAT_TRIAL_PAUSE_S * 1000LL;
-	coat_migration_log("failed to reach coatcheck; skipping it for %d s: coatcheck at %s: %s", COAT_TRIAL_PAUSE_S,
-		conn->socket, err->message);
+	php_log_err_with_severity(ZSTR_VAL(line), LOG_WARNING);
+	zend_string_release(line);
 }
 
 bool coat_trial_execute(coat_batch *batch)
@@ -51,7 +55,7 @@ bool coat_trial_execute(coat_batch *batch)
 		return true;
 	}
 	if (coat_is_outage(batch->err)) {
-		coat_start_pause(batch->conn, batch->err);
+		coat_start_pause(batch);
 	}
 	return false;
 }

@@ -27,13 +27,19 @@ PHP_FUNCTION(coatcheck_session_info)
 	add_assoc_long(return_value, "waited_ms", session->waited_ms);
 }
 
+/* An extension that encrypts sessions installs a copy of the handler, so only its name identifies it. */
+static bool coat_is_save_handler(const ps_module *module)
+{
+	return PS(mod) && strcmp(PS(mod)->s_name, module->s_name) == 0;
+}
+
 /* Loads the settings that session_start() would use. Throws and returns false on failure. */
 static bool coat_load_next_settings(coat_settings *settings)
 {
 	const char *save_path = COAT_INI_STRING("session.save_path");
 	char error[384];
 
-	if (PS(mod) == &coat_migration_module) {
+	if (coat_is_save_handler(&coat_migration_module)) {
 		zend_string *migration_error = coat_check_migration_settings();
 
 		if (migration_error) {
@@ -42,7 +48,7 @@ static bool coat_load_next_settings(coat_settings *settings)
 			return false;
 		}
 		save_path = coat_migrates_from_files() ? save_path : NULL;
-	} else if (PS(mod) != &coat_session_module) {
+	} else if (!coat_is_save_handler(&coat_session_module)) {
 		zend_throw_error(NULL, "coatcheck is not the session save handler");
 		return false;
 	}

@@ -528,7 +528,8 @@ PS_WRITE_FUNC(coatcheck_migration)
 PS_UPDATE_TIMESTAMP_FUNC(coatcheck_migration)
 {
 	/* An extension that encrypts in read and write passes plain text here. */
-	zend_string *data = zend_string_copy(coat_was_read(key) && coat_primary()->data ? coat_primary()->data : val);
+	zend_string *stored = coat_was_read(key) ? coat_primary()->data : NULL;
+	zend_string *data = zend_string_copy(stored ? stored : val);
 	zend_result result = coat_save(COAT_STORE_TOUCH, key, data, maxlifetime);
 
 	zend_string_release(data);

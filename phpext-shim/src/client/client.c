@@ -732,6 +732,7 @@ void coat_end_worker_request(coat_connection *conn)
 		}
 		coat_put_flag(coat_batch_add(&batch, ZEND_STRL("server.end_request")), "worker", true);
 		coat_batch_execute(&batch);
+		conn->locks &= ~COAT_SESSION_LOCK; /* or every later request would wait here for a hung daemon */
 	}
 	coat_report_hits(conn);
 	coat_end_liveness(conn, COAT_SESSION_LOCK);

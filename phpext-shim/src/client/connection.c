@@ -243,13 +243,14 @@ static bool coat_was_recently_touched(const char *socket)
 }
 
 /* Returns 0 or an errno value. */
-static int coat_try_connect(coat_connection *conn)
+static int coat_try_connect(coat_connection *conn, zend_long timeout_ms)
 {
 	struct sockaddr_un address = {.sun_family = AF_UNIX};
+	int attempt_ms = (int)MAX(1, MIN(timeout_ms, COAT_GRACE_PERIOD_MS)); /* 0 would block indefinitely */
 	int fd;
 
 	strlcpy(address.sun_path, conn->socket, sizeof(address.sun_path));
-	fd = coat_connect((struct sockaddr *)&address, sizeof(address), COAT_GRACE_PERIOD_MS, COAT_WAIT_SLICE_MS);
+	fd = coat_connect((struct sockaddr *)&address, sizeof(address), attempt_ms, COAT_WAIT_SLICE_MS);
 	if (fd < 0) {
 		return errno;
 	}
@@ -298,7 +299,7 @@ bool coat_connection_open(coat_connection *conn, zend_long timeout_ms, bool awai
 	for (;;) {
 		bool restarting, transient;
 
-		cause = coat_try_connect(conn);
+		cause = coat_try_connect(conn, timeout_ms);
 		if (cause == 0) {
 			return true;
 		}

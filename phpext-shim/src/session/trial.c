@@ -10,8 +10,6 @@ ZEND_TLS int64_t coat_paused_until_ms;
 void coat_trial_apply(coat_settings *settings)
 {
 	settings->is_trial = true;
-	settings->connect_timeout_ms = MIN(settings->connect_timeout_ms, COAT_TRIAL_TIMEOUT_MS);
-	settings->timeout_ms = MIN(settings->timeout_ms, COAT_TRIAL_TIMEOUT_MS);
 	settings->lock_wait_ms = 0;
 	settings->lock_failure = COAT_POLICY_UNLOCKED;
 }
@@ -51,6 +49,8 @@ bool coat_trial_execute(coat_batch *batch)
 	if (coat_trial_is_paused()) {
 		return coat_execute_without_waiting(batch);
 	}
+	batch->connect_timeout_ms = MIN(batch->connect_timeout_ms, COAT_TRIAL_TIMEOUT_MS);
+	batch->timeout_ms = MIN(batch->timeout_ms, COAT_TRIAL_TIMEOUT_MS);
 	if (coat_batch_execute(batch)) {
 		return true;
 	}

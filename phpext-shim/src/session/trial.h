@@ -8,11 +8,11 @@
 
 #include "src/client/client.h"
 
-/* Limits the timeouts, and turns off waiting for locks. */
+/* Marks the settings as those of a trial, and turns off waiting for locks. */
 void coat_trial_apply(coat_settings *settings);
 
-/* Like coat_batch_execute(), but waits for no restart. A request without a usable response logs that
- * and starts a pause, during which the next ones fail immediately. */
+/* Like coat_batch_execute(), but waits at most 50 ms, and for no restart. A request without a usable
+ * response logs that and starts a pause, during which the next ones fail immediately. */
 bool coat_trial_execute(coat_batch *batch);
 
 bool coat_trial_is_paused(void);

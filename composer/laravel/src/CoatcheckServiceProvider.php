@@ -160,7 +160,7 @@ final class CoatcheckServiceProvider extends ServiceProvider
         $settings['stage'] = $stage;
         $client = $app->make(ClientRegistry::class)->get();
         $createHandler = static fn () => new CoatcheckSessionHandler(
-            $stage?->adaptClient($client) ?? $client,
+            $client,
             new SessionOptions(array_intersect_key($settings, SessionOptions::DEFAULTS), stage: $stage),
             new CurrentRequest($settings['read_only'] ?? [], $settings['merge'] ?? [], $tracker),
             $app->make('log'),

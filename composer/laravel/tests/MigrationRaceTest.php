@@ -5,6 +5,7 @@ declare(strict_types=1);
 namespace Coatcheck\Laravel\Tests;
 
 use Coatcheck\Client\Client;
+use Coatcheck\Client\Tests\Support\Daemon;
 use Coatcheck\Client\Tests\Support\TestEnvironment;
 use Coatcheck\Laravel\Tests\Support\DifferentialTestCase;
 use Illuminate\Auth\RequestGuard;
@@ -35,6 +36,7 @@ final class MigrationRaceTest extends DifferentialTestCase
     protected function tearDown(): void
     {
         Client::endRequest();
+        TestEnvironment::resumeTrial(Daemon::sharedSocket());
         ini_restore('error_log');
         parent::tearDown();
     }
@@ -81,7 +83,7 @@ final class MigrationRaceTest extends DifferentialTestCase
         }
     }
 
-    public function testTrialGivesUpOnLockWithoutLoggingFailure(): void
+    public function testTrialWaitsForNoLockAndLogsNothing(): void
     {
         $this->locking = true;
         $host = $this->createMigratingHost('redis', 'trial');
@@ -94,10 +96,10 @@ final class MigrationRaceTest extends DifferentialTestCase
             $session->put('cart', 2);
         });
 
+        self::assertSame(2, self::serveUnblocked($host, $id, static fn (Store $session) => $session->get('cart')));
+        self::assertSame([], $this->log->lines);
         TestEnvironment::skipIfTrialTimedOut($this->readLog());
         self::assertSame('', $this->readLog());
-        self::assertSame([], $this->log->lines);
-        self::assertSame(2, self::serveUnblocked($host, $id, static fn (Store $session) => $session->get('cart')));
     }
 
     protected static function serveUnblocked(Application $app, string $id, \Closure $action): mixed

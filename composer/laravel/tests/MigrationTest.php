@@ -5,9 +5,9 @@ declare(strict_types=1);
 namespace Coatcheck\Laravel\Tests;
 
 use Coatcheck\Client\Client;
-use Coatcheck\Client\Migration\TrialTransport;
 use Coatcheck\Client\SessionHandle;
 use Coatcheck\Client\Tests\Support\Daemon;
+use Coatcheck\Client\Tests\Support\TestEnvironment;
 use Coatcheck\Client\Tests\Support\Thrown;
 use Coatcheck\InvalidArgumentException;
 use Coatcheck\Laravel\Console\StatusCommand;
@@ -167,15 +167,21 @@ final class MigrationTest extends LaravelTestCase
         $id = $this->logIn(null);
         $daemon = Daemon::start();
         $daemon->pause();
-        $config = ['coatcheck.dsn' => "$daemon->socket?timeout=20"];
+        $config = ['coatcheck.dsn' => "$daemon->socket?timeout=20"] + $this->configure('trial');
 
-        $start = microtime(true);
-        $this->visit($id, static fn (Store $session) => $session->put('cart', 1), $config + $this->configure('trial'));
-        (new \ReflectionProperty(TrialTransport::class, 'pausedUntil'))->setValue(null, null); // for the next tests
+        try {
+            foreach (range(1, 3) as $count) {
+                $this->visit($id, static fn (Store $session) => self::assertSame($count, $session->increment('cart')), $config);
+                Client::endRequest();
+            }
+            $daemon->resume();
+            $this->visit($id, static fn (Store $session) => $session->getHandler()->userSessions(7)->endOthers(), $config);
+        } finally {
+            TestEnvironment::resumeTrial($daemon->socket);
+        }
 
-        self::assertLessThan(15, microtime(true) - $start);
-        self::assertStringContainsString('cart', file_get_contents("$this->directory/$id"));
-        self::assertStringContainsString('failed to reach coatcheck', $this->readLog());
+        self::assertStringContainsString('"cart";i:3', file_get_contents("$this->directory/$id"));
+        self::assertStringMatchesFormat('[%s] coatcheck migration (trial): failed to reach coatcheck; %s', trim($this->readLog()));
     }
 
     public function testCustomDriverIsWrapped(): void

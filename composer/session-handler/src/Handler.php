@@ -240,7 +240,9 @@ final class Handler implements
                 throw new \ValueError("coatcheck: session.save_path: {$exception->getMessage()}", 0, $exception);
             }
         }
-        return new UserSessions($this->client, $this->settings->session->prefix, $label, (string) session_id());
+        // A trial's client would fail the application's call during a pause, even if the daemon is healthy.
+        $client = $this->stage === Stage::Trial ? Client::connect($this->settings->socket, $this->settings->connection) : $this->client;
+        return new UserSessions($client, $this->settings->session->prefix, $label, (string) session_id());
     }
 
     /** @internal */

@@ -4,7 +4,6 @@ declare(strict_types=1);
 
 namespace Coatcheck\Session;
 
-use Coatcheck\Client\IniSettings;
 use Coatcheck\Client\Migration\DualWriteHandler;
 use Coatcheck\Client\Migration\Stage;
 use Coatcheck\InvalidArgumentException;
@@ -47,13 +46,13 @@ if (!\function_exists(__NAMESPACE__ . '\\register')) {
      * session_set_save_handler(), it registers no shutdown function; see session_register_shutdown().
      *
      * @param Stage|string $stage "trial" and "shadow" read the old store, and "live" reads coatcheck
-     * @param array<string, mixed> $options as for register()
+     * @param array<string, mixed> $options as for register(). "prefix" is required, unless coatcheck.prefix is set
      * @param \SessionHandlerInterface|null $old the site's own handler, which is required and must be
      *     written in PHP. For a built-in one, use the extension's coatcheck_migration
      * @return Handler coatcheck's handler, for userSessions() and lastError()
      *
-     * @throws InvalidArgumentException if the stage or an option is invalid, or the old handler
-     *     cannot be wrapped
+     * @throws InvalidArgumentException if the stage or an option is invalid, the prefix is missing, or the
+     *     old handler cannot be wrapped
      * @throws \LogicException if PHP does not accept the handler
      */
     function migrate(Stage|string $stage, array $options = [], ?\SessionHandlerInterface $old = null): Handler
@@ -64,11 +63,11 @@ if (!\function_exists(__NAMESPACE__ . '\\register')) {
                 . 'session_start(), and turn session.auto_start off');
         }
         $old = OldHandler::validate($old);
-        if ((string) ($options['prefix'] ?? IniSettings::get('prefix')) === '') {
+        $coatcheck = new Handler($options, $stage);
+        if ((new Settings($options))->session->prefix === '') {
             throw new InvalidArgumentException('migrate() requires the option "prefix"; set it to a name that only this '
                 . "site uses, so that sites do not accept each other's cookies");
         }
-        $coatcheck = new Handler($options, $stage);
         $isSavePathAddress = OldHandler::isSavePathAddress();
         // As in register(), there is no shutdown function.
         $isAccepted = \session_set_save_handler(new DualWriteHandler($stage, $old, $coatcheck, $isSavePathAddress), false);

@@ -90,6 +90,17 @@ final class MigrationOfOwnHandlerTest extends MigrationTestCase
         self::assertStringContainsString('already migrates', $this->start('shadow', '', ['handler' => 'decorator'])->wait());
     }
 
+    public function testPrefixIsRequired(): void
+    {
+        $this->useStore('php');
+        unset($this->ini['coatcheck.prefix']);
+        $send = fn (array $options) => $this->request('migrate', self::ID, $this->buildQuery('live', 'count'), $options, $this->ini);
+
+        self::assertStringContainsString('migrate() requires the option', $send([])->wait());
+        self::assertStringContainsString('migrate() requires the option', $send(['prefix' => ''])->wait());
+        self::assertSame(['1', '1'], [$send(['prefix' => 'shop'])->body(), $send(['prefix' => 'blog'])->body()]);
+    }
+
     public function testUnusableSetupsAreRejected(): void
     {
         $this->useStore('php');

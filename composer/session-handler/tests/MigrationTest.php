@@ -5,34 +5,15 @@ declare(strict_types=1);
 namespace Coatcheck\Session\Tests;
 
 use Coatcheck\Client\SessionHandle;
-use Coatcheck\Client\Tests\Support\Cluster;
-use Coatcheck\Client\Tests\Support\Daemon;
 use Coatcheck\Client\Tests\Support\TestEnvironment;
 use PHPUnit\Framework\Attributes\DataProvider;
 
 /**
- * Holds migrate() and the extension's coatcheck_migration to the same rules.
+ * Holds migrate() and the extension's coatcheck_migration to the same rules. A busy host can pause a
+ * trial at any time, so shadow stands for both stages that serve from the old store; see TrialTest.
  */
 final class MigrationTest extends MigrationTestCase
 {
-    /** @return array<string, array{string}> */
-    public static function stores(): array
-    {
-        return self::unlockedStores() + self::fileStores();
-    }
-
-    /** @return array<string, array{string}> */
-    public static function unlockedStores(): array
-    {
-        return ['php' => ['php'], 'redis' => ['redis']];
-    }
-
-    /** @return array<string, array{string}> */
-    public static function fileStores(): array
-    {
-        return ['php' => ['php'], 'files' => ['files']];
-    }
-
     /** @return iterable<string, array{string, string}> */
     public static function storesAndStages(): iterable
     {
@@ -77,7 +58,6 @@ final class MigrationTest extends MigrationTestCase
         $waiter = $this->startWaiter($stage, 'count');
         $this->resumeHolder();
         $holder->wait();
-        $this->skipIfTrialTimedOut();
 
         self::assertSame(['1', '2'], [$holder->body(), $waiter->body()]);
         self::assertStringNotContainsString('Set-Cookie', $waiter->wait());
@@ -116,7 +96,6 @@ final class MigrationTest extends MigrationTestCase
             $this->start($stage, 'destroy')->wait();
             $this->resumeHolder($step);
             $slow->wait();
-            $this->skipIfTrialTimedOut();
 
             self::assertNull($this->readCoatcheck(), $step);
         }
@@ -272,7 +251,6 @@ final class MigrationTest extends MigrationTestCase
     {
         $this->useStore($store, $stage);
         $this->start($stage, 'count')->wait();
-        $this->skipIfTrialTimedOut();
         $this->ini['session.use_strict_mode'] = '1';
         if ($stage !== 'live') {
             $this->daemon->stop();
@@ -288,9 +266,7 @@ final class MigrationTest extends MigrationTestCase
         self::assertSame('2', $request->body());
         self::assertStringNotContainsString('PHPSESSID', $request->wait());
         self::assertSame('3', $this->start($stage, 'count,regenerate')->body());
-        $failure = $stage === 'trial' ? 'reach coatcheck' : 'read session ' . SessionHandle::of(self::ID);
-        $sharesPause = $stage === 'trial' && $store === 'php';
-        self::assertSame($sharesPause ? 1 : 2, substr_count($this->readLog(), "($stage): failed to $failure"));
+        self::assertSame(2, substr_count($this->readLog(), "($stage): failed to read session " . SessionHandle::of(self::ID)));
         self::assertStringNotContainsString(self::ID, $this->readLog());
     }
 
@@ -321,148 +297,6 @@ final class MigrationTest extends MigrationTestCase
         self::assertMatchesRegularExpression('/"dual".* trial, shadow \w+ live/', $this->start('dual', '')->wait());
     }
 
-    /** @dataProvider fileStores */
-    #[DataProvider('fileStores')]
-    public function testTrialDoesNotAlwaysTimeOut(string $store): void
-    {
-        TestEnvironment::skipInQuickTier();
-        $this->useStore($store);
-        $this->client->openSession(self::ID, 'token', prefix: $this->prefix);
-
-        // If it did, skipIfTrialTimedOut() would hide that from the other tests.
-        Daemon::eventually('a request gets every response in time', function (): bool {
-            file_put_contents($this->ini['error_log'], '');
-            array_map(rmdir(...), glob("$this->directory/coatcheck-trial-*"));
-            $this->start('trial', 'count,close,start,regenerate,close,start,reset,abort,start,close,start,destroy', id: 'other')->wait();
-            $this->start('trial', 'count')->wait();
-            return !str_contains($this->readLog(), 'failed to');
-        });
-        self::assertNotEmpty($this->client->call('server.status', ['contention' => true])['contention']['routes']);
-    }
-
-    /** @dataProvider fileStores */
-    #[DataProvider('fileStores')]
-    public function testTrialGivesUpOnLockOnceAndStillWrites(string $store): void
-    {
-        TestEnvironment::skipInQuickTier();
-        $this->useStore($store);
-        $this->client->openSession(self::ID, 'token', prefix: $this->prefix, route: 'export');
-        $this->ini['coatcheck.lock_failure'] = 'fail';
-
-        $this->assertTrialWaitsOnlyOnce();
-
-        $this->assertBothStoresHave('n|i:100;');
-        self::assertSame('', $this->readLog());
-        $route = $this->client->call('server.status', ['contention' => true])['contention']['routes'][0];
-        self::assertSame(['export', 101], [$route['route'], $route['failed_waits']]);
-        $this->start('trial', 'destroy')->wait();
-        $this->assertBothStoresHave(null);
-    }
-
-    /** @dataProvider unlockedStores */
-    #[DataProvider('unlockedStores')]
-    public function testTrialDoesNotLogConflictAfterGivingUp(string $store): void
-    {
-        $this->useStore($store);
-        $this->ini['coatcheck.lock_failure'] = 'readonly';
-        $holder = $this->startPaused('shadow', 'count,pause');
-        $late = $this->startPaused('trial', 'count,count,pause', 'late');
-        $this->resumeHolder();
-        $holder->wait();
-        $this->resumeHolder('late');
-
-        self::assertSame(['2', '2'], [$late->body(), $this->start('shadow', '')->body()]);
-        $this->assertBothStoresHave('n|i:2;');
-        self::assertSame('', $this->readLog());
-    }
-
-    /** @return iterable<string, array{string, string}> */
-    public static function outages(): iterable
-    {
-        foreach (array_keys(self::fileStores()) as $store) {
-            foreach (['hung', 'killed', 'starting', 'leaderless'] as $outage) {
-                yield "$store, $outage" => [$store, $outage];
-            }
-        }
-    }
-
-    /** @dataProvider outages */
-    #[DataProvider('outages')]
-    public function testTrialGivesUpOnDaemonOnce(string $store, string $outage): void
-    {
-        TestEnvironment::skipInQuickTier();
-        $this->useStore($store);
-        if ($outage === 'hung') {
-            $this->daemon->pause();
-        } elseif ($outage === 'killed') {
-            $this->daemon->kill();
-            touch($this->daemon->socket, time() + 20); // prolongs the time in which clients expect a restart
-        } elseif ($outage === 'starting') {
-            $this->client->call('session.hold', ['prefix' => $this->prefix]); // responds as during a replay
-        } else {
-            $cluster = new Cluster($this->directory, firstHost: 4);
-            $this->daemon = $cluster->startAgent();
-            $cluster->kill();
-        }
-
-        $this->assertTrialWaitsOnlyOnce();
-
-        self::assertSame('n|i:100;', $this->readOldStore());
-        $this->assertOnlyLogLineMatches('(trial): failed to reach coatcheck; skipping it for 10 s: %s');
-    }
-
-    /** @dataProvider fileStores */
-    #[DataProvider('fileStores')]
-    public function testTrialLeavesNoLockAfterGivingUpOnResponse(string $store): void
-    {
-        TestEnvironment::skipInQuickTier();
-        $this->useStore($store);
-        $request = $this->startPaused('trial', 'count,pause,abort,start,pause');
-        $this->daemon->pause();
-        $this->resumeHolder();
-        Daemon::eventually('the request gives up', fn () => str_contains($this->readLog(), 'failed to reach'));
-        $this->daemon->resume();
-
-        Daemon::eventually('the lock is released', fn () => $this->countLocks() === 0);
-        $this->resumeHolder('holder-next');
-        self::assertSame('empty', $request->body());
-    }
-
-    /** @dataProvider fileStores */
-    #[DataProvider('fileStores')]
-    public function testTrialOfWorkerTriesAgainWithoutEndOfRequest(string $store): void
-    {
-        TestEnvironment::skipInQuickTier();
-        $this->useStore($store);
-        $this->daemon->kill();
-        $worker = $this->startPaused('trial', 'count,pause,reopen-forever');
-        $this->daemon->restart();
-        $this->resumeHolder();
-
-        Daemon::eventually('the worker copies the session', function (): bool {
-            $this->skipIfTrialTimedOut();
-            return $this->readCoatcheck() !== null;
-        });
-        $worker->kill();
-        $this->assertBothStoresHave('n|i:1;');
-    }
-
-    /** Any of the configured timeouts would take 20 s or more. */
-    private function assertTrialWaitsOnlyOnce(): void
-    {
-        $this->ini += ['coatcheck.timeout_ms' => '20000', 'coatcheck.connect_timeout_ms' => '20000'];
-        $this->ini['disable_functions'] = 'ini_set'; // as under php_admin_value
-
-        $start = microtime(true);
-        self::assertSame('100', $this->start('trial', str_repeat('count,close,start,', 100))->body());
-        self::assertLessThan(10, microtime(true) - $start);
-    }
-
-    private function assertOnlyLogLineMatches(string $format): void
-    {
-        self::assertStringMatchesFormat("[%s] coatcheck migration $format", trim($this->readLog()));
-    }
-
     /**
      * @param array<string, array{string}> $stores
      * @return iterable<string, array{string, string}>
@@ -470,7 +304,7 @@ final class MigrationTest extends MigrationTestCase
     private static function combineWithStages(array $stores): iterable
     {
         foreach (array_keys($stores) as $store) {
-            foreach (['trial', 'shadow', 'live'] as $stage) {
+            foreach (['shadow', 'live'] as $stage) {
                 yield "$store, $stage" => [$store, $stage];
             }
         }

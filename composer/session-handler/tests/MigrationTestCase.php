@@ -33,6 +33,24 @@ abstract class MigrationTestCase extends SessionTestCase
     /** The namespace that the site will have after the migration. */
     protected string $prefix;
 
+    /** @return array<string, array{string}> */
+    public static function stores(): array
+    {
+        return self::unlockedStores() + self::fileStores();
+    }
+
+    /** @return array<string, array{string}> */
+    public static function unlockedStores(): array
+    {
+        return ['php' => ['php'], 'redis' => ['redis']];
+    }
+
+    /** @return array<string, array{string}> */
+    public static function fileStores(): array
+    {
+        return ['php' => ['php'], 'files' => ['files']];
+    }
+
     /** Most data sets are skipped in the quick tier, so useStore() starts the daemon. */
     protected function setUp(): void
     {
@@ -55,8 +73,12 @@ abstract class MigrationTestCase extends SessionTestCase
         $this->store = $store;
         $this->directory = realpath(dirname($this->daemon->socket));
         $this->prefix = "$this->directory//shop";
-        $this->ini = ['session.save_path' => $this->directory, 'error_log' => "$this->directory/php.log", 'coatcheck.prefix' => 'shop'];
-        $this->ini['sys_temp_dir'] = $this->directory;
+        $this->ini = [
+            'session.save_path' => $this->directory,
+            'coatcheck.prefix' => 'shop',
+            'error_log' => "$this->directory/php.log",
+            'sys_temp_dir' => $this->directory, // for a trial's marker
+        ];
         touch($this->ini['error_log']);
         $this->awaitDaemon();
         if ($store === 'redis') {
@@ -70,29 +92,38 @@ abstract class MigrationTestCase extends SessionTestCase
      */
     protected function start(string $stage, string $steps, array $query = [], string $id = self::ID): CgiRequest
     {
-        $query += $this->query + ['steps' => $steps];
+        return $this->request('migrate', $id, $query + $this->buildQuery($stage, $steps), ini: $this->buildIni($stage));
+    }
+
+    /** @return array<string, string> */
+    protected function buildQuery(string $stage, string $steps): array
+    {
+        return $this->query + ['steps' => $steps] + ($this->store === 'php' ? ['stage' => $stage] : []);
+    }
+
+    /** @return array<string, string> */
+    protected function buildIni(string $stage): array
+    {
         if ($this->store === 'php') {
-            return $this->request('migrate', $id, $query + ['stage' => $stage], ini: $this->ini);
+            return $this->ini;
         }
-        return $this->request('migrate', $id, $query, ini: $this->ini + Ini::extension($this->daemon->socket) + [
+        return $this->ini + Ini::extension($this->daemon->socket) + [
             'session.save_handler' => $stage === 'before' ? $this->store : 'coatcheck_migration',
             'coatcheck.migration_handler' => $this->store,
             'coatcheck.migration_stage' => $stage,
-        ]);
+        ];
     }
 
     protected function startPaused(string $stage, string $steps, string $barrier = 'holder'): CgiRequest
     {
         $request = $this->start($stage, $steps, ['barrier' => $this->barrierPath($barrier)]);
         Daemon::eventually('the request pauses', fn () => file_exists($this->barrierPath($barrier) . '.reached'));
-        $this->skipIfTrialTimedOut();
         return $request;
     }
 
-    /** A trial would give up on a busy machine, so its waiter is a host in the next stage. */
     protected function startWaiter(string $stage, string $steps): CgiRequest
     {
-        $request = $this->start($stage === 'trial' ? 'shadow' : $stage, $steps, ['barrier' => $this->barrierPath('waiter')]);
+        $request = $this->start($stage, $steps, ['barrier' => $this->barrierPath('waiter')]);
         Daemon::eventually('the request waits', fn () => $this->client->status()['waiters'] === 1);
         return $request;
     }
@@ -103,21 +134,19 @@ abstract class MigrationTestCase extends SessionTestCase
         $this->readCoatcheck();
     }
 
-    protected function skipIfTrialTimedOut(): void
-    {
-        TestEnvironment::skipIfTrialTimedOut($this->readLog());
-    }
-
     protected function assertBothStoresHave(?string $data): void
     {
-        $this->skipIfTrialTimedOut();
         self::assertSame([$data, $data], [$this->readOldStore(), $this->readCoatcheck()], $this->readLog());
     }
 
     protected function assertNoFailureWasLogged(): void
     {
-        $this->skipIfTrialTimedOut();
         self::assertDoesNotMatchRegularExpression('/migration \(\w+\): failed/', $this->readLog());
+    }
+
+    protected function assertOnlyLogLineMatches(string $format): void
+    {
+        self::assertStringMatchesFormat("[%s] coatcheck migration $format", trim($this->readLog()));
     }
 
     protected function readOldStore(): ?string

@@ -52,7 +52,6 @@ type request struct {
 	responses chan response
 	last      state
 	blocked   bool
-	sentAt    time.Time // of the last operation
 }
 
 // state is what the application observes after an operation.
@@ -192,7 +191,6 @@ func (b *browser) send(r *request, operation string) {
 			operation = "use " + id
 		}
 	}
-	r.sentAt = time.Now()
 	_, err := fmt.Fprintln(r.conn, operation)
 	harness.Must(b.t, err)
 }

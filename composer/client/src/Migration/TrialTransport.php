@@ -5,11 +5,9 @@ declare(strict_types=1);
 namespace Coatcheck\Client\Migration;
 
 use Coatcheck\Client\ConnectOptions;
-use Coatcheck\Client\Process;
 use Coatcheck\Client\Transport\Deadline;
 use Coatcheck\Client\Transport\StreamTransport;
 use Coatcheck\Client\Transport\TransportInterface;
-use Coatcheck\Client\Transport\UnixSocket;
 use Coatcheck\ConnectionException;
 use Coatcheck\OutcomeUnknownException;
 use Coatcheck\TimeoutException;
@@ -17,7 +15,7 @@ use Coatcheck\UnavailableException;
 
 /**
  * The session handler's transport in the trial stage. It waits for no lock. Once it has given up on a
- * response, it pauses: the site's requests send nothing for ten seconds.
+ * response, it pauses: the Unix user's requests send nothing for ten seconds.
  *
  * It has a stream connection of its own, even if the extension is loaded. Closing that releases the
  * session's lock without another wait, and affects neither the application's locks nor its cache.
@@ -64,8 +62,8 @@ final class TrialTransport implements TransportInterface
     /** @param \Closure(StreamTransport): mixed $send */
     private function sendOrGiveUp(\Closure $send): mixed
     {
-        if ($this->stream === null && !self::isPaused() && $this->hasRecentMarker()) {
-            self::$pausedUntil = Deadline::in(self::PAUSE_SECONDS);
+        if ($this->stream === null && !self::isPaused()) {
+            $this->joinMarkedPause();
         }
         if (self::isPaused()) {
             $this->disconnect();
@@ -76,11 +74,25 @@ final class TrialTransport implements TransportInterface
         try {
             return $send($this->stream);
         } catch (ConnectionException | OutcomeUnknownException | TimeoutException | UnavailableException $exception) {
-            self::$pausedUntil = Deadline::in(self::PAUSE_SECONDS);
             $this->disconnect();
-            Stage::Trial->log('failed to reach coatcheck; skipping it for ' . self::PAUSE_SECONDS . " s: {$exception->getMessage()}");
-            Process::suppressWarnings($this->renewMarker(...));
+            $this->startPause($exception->getMessage());
             throw $exception;
+        }
+    }
+
+    private function startPause(string $cause): void
+    {
+        self::$pausedUntil = Deadline::in(self::PAUSE_SECONDS);
+        PauseMarker::forSocket($this->socket)?->renew();
+        Stage::Trial->log('failed to reach coatcheck; skipping it for ' . self::PAUSE_SECONDS . " s: $cause");
+    }
+
+    /** Pauses for the remainder of a pause that another request has started, if there is one. */
+    private function joinMarkedPause(): void
+    {
+        $ageSeconds = PauseMarker::forSocket($this->socket)?->readAgeSeconds();
+        if ($ageSeconds !== null && $ageSeconds < self::PAUSE_SECONDS) {
+            self::$pausedUntil = Deadline::in(self::PAUSE_SECONDS - $ageSeconds);
         }
     }
 
@@ -88,24 +100,5 @@ final class TrialTransport implements TransportInterface
     {
         $this->stream?->close();
         $this->stream = null;
-    }
-
-    /** php-fpm keeps no variable between requests. Each user has a marker, because only its owner can renew it. */
-    private function markerPath(): string
-    {
-        $user = function_exists('posix_geteuid') ? posix_geteuid() : PHP_SAPI;
-        return sys_get_temp_dir() . "/coatcheck-trial-$user-" . md5(__DIR__ . $this->socket);
-    }
-
-    private function hasRecentMarker(): bool
-    {
-        return abs(time() - (int) UnixSocket::readModificationTime($this->markerPath())) < self::PAUSE_SECONDS;
-    }
-
-    /** The marker is a directory, because touch() would follow another user's symbolic link. */
-    private function renewMarker(): void
-    {
-        rmdir($this->markerPath());
-        mkdir($this->markerPath(), 0o700);
     }
 }

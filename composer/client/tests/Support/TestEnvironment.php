@@ -4,6 +4,7 @@ declare(strict_types=1);
 
 namespace Coatcheck\Client\Tests\Support;
 
+use Coatcheck\Client\Migration\TrialTransport;
 use PHPUnit\Framework\Assert;
 
 /**
@@ -81,6 +82,13 @@ final class TestEnvironment
         if (preg_match('/\(trial\): failed to reach .*no response within/', $log) === 1) {
             Assert::markTestSkipped('the machine is so busy that a trial has given up on the daemon');
         }
+    }
+
+    /** Ends a pause that a trial in this process has started, which would extend into the next tests. */
+    public static function resumeTrial(string $socket): void
+    {
+        (new \ReflectionProperty(TrialTransport::class, 'pausedUntil'))->setValue(null, null);
+        array_map(rmdir(...), glob(sys_get_temp_dir() . '/coatcheck-trial-*-' . md5($socket)));
     }
 
     /** Skips the current test if PHP hides a fatal error during decoding from userland handlers. */

@@ -74,6 +74,9 @@ final class CoatcheckSessionHandler implements ManagedSessionHandlerInterface, E
     /** True from the generation of a new ID until an unread ID is written. */
     private bool $expectsNewId = false;
 
+    /** In a trial, this client fails during a pause, so userSessions() uses the application's. */
+    private readonly ClientInterface $sessionClient;
+
     private readonly DestroyedIds $destroyedIds;
     private readonly ReplacedIds $replacedIds;
     private readonly SessionHistory $history;
@@ -86,8 +89,9 @@ final class CoatcheckSessionHandler implements ManagedSessionHandlerInterface, E
         private readonly Payload $payload = new Payload(),
         private readonly Labeler $labeler = new Labeler(),
     ) {
+        $this->sessionClient = $options->stage?->adaptClient($client) ?? $client;
         $this->destroyedIds = new DestroyedIds();
-        $this->replacedIds = new ReplacedIds($client, $options->waitSeconds);
+        $this->replacedIds = new ReplacedIds($this->sessionClient, $options->waitSeconds);
         $this->history = new SessionHistory($options);
     }
 
@@ -130,7 +134,7 @@ final class CoatcheckSessionHandler implements ManagedSessionHandlerInterface, E
      */
     public function validateId(string $id): bool
     {
-        return SessionParams::isValidId($id) && $this->client->sessionExists($id, $this->options->prefix);
+        return SessionParams::isValidId($id) && $this->sessionClient->sessionExists($id, $this->options->prefix);
     }
 
     /**
@@ -507,7 +511,7 @@ final class CoatcheckSessionHandler implements ManagedSessionHandlerInterface, E
         }
         $isNewId = $this->expectsNewId;
         // Several stores can share the handler, so the new ID might be another store's.
-        if ($this->history->rejectsUnknownIds() && (!$isNewId || $this->client->sessionExists($id, $this->options->prefix))) {
+        if ($this->history->rejectsUnknownIds() && (!$isNewId || $this->sessionClient->sessionExists($id, $this->options->prefix))) {
             return $this->handleRejectedWrite($id, SessionHistory::createRejection());
         }
         $session = $this->createSession($id);
@@ -590,6 +594,6 @@ final class CoatcheckSessionHandler implements ManagedSessionHandlerInterface, E
 
     private function createSession(string $id): ManagedSession
     {
-        return new ManagedSession($this->client, $id, $this->options, $this->payload->format());
+        return new ManagedSession($this->sessionClient, $id, $this->options, $this->payload->format());
     }
 }

@@ -28,10 +28,11 @@ $old = match ($_GET['handler'] ?? 'site') {
     },
     'missing' => null,
 };
-match ($_GET['stage'] ?? null) {
+$options = json_decode((string) getenv('OPTIONS'), true);
+$handler = match ($_GET['stage'] ?? null) {
     null => null,
     'before' => @session_set_save_handler($old, false),
-    default => Coatcheck\Session\migrate($_GET['stage'], json_decode((string) getenv('OPTIONS'), true), $old),
+    default => Coatcheck\Session\migrate($_GET['stage'], $options, $old),
 };
 set_error_handler(static fn (int $level, string $message) => error_reporting() & $level ? throw new ErrorException($message) : true);
 
@@ -64,6 +65,8 @@ foreach (array_filter(explode(',', $_GET['steps'])) as $step) {
         'abort' => session_abort(),
         'reopen-forever' => $reopenForever(),
         'end-request' => Coatcheck\Client\Client::endRequest(),
+        'lock' => ($lock = Coatcheck\Client\Client::connect($options['socket'])->lock('report'))->acquire(),
+        'end-user-sessions' => ($handler?->userSessions('7') ?? Coatcheck\Client\UserSessions::fromExtension('7'))->endOthers(),
         'count-in-destructor' => $counter = new class () {
             public function __destruct()
             {

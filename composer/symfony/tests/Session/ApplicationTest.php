@@ -332,7 +332,7 @@ final class ApplicationTest extends TestCase
         self::assertStringNotContainsStringIgnoringCase('failed', file_get_contents(self::$directory . '/log'));
     }
 
-    public function testMigrationGivesUpOnLockInTrial(): void
+    public function testTrialWaitsForNoLock(): void
     {
         TestEnvironment::skipInQuickTier();
         $this->migrateFromFiles();
@@ -350,7 +350,7 @@ final class ApplicationTest extends TestCase
         self::assertStringContainsString('cart', file_get_contents(self::$directory . "/sess_$id"));
         $log = file_get_contents(self::$directory . '/log');
         TestEnvironment::skipIfTrialTimedOut($log);
-        self::assertStringNotContainsStringIgnoringCase('failed', $log);
+        self::assertDoesNotMatchRegularExpression('/failed|block|timed out/i', $log);
     }
 
     public function testHandlerIsNotWrappedWithoutStage(): void
@@ -370,6 +370,7 @@ final class ApplicationTest extends TestCase
 
     private function migrateFromFiles(): void
     {
+        array_map(rmdir(...), glob(self::$directory . '/coatcheck-trial-*')); // ends an earlier test's pause
         $this->config['coatcheck']['migration'] = ['stage' => '%env(default::STAGE)%'];
         $this->config['session'] = [
             'handler_id' => 'session.handler.native_file', 'save_path' => self::$directory, 'metadata_update_threshold' => 3600,
@@ -457,6 +458,7 @@ final class ApplicationTest extends TestCase
             'ROUTE' => $path,
             'CONFIG' => json_encode($this->config),
             'DIRECTORY' => self::$directory,
+            'TMPDIR' => self::$directory, // for a trial's marker
             'STAGE' => $this->stage,
             'SOCKET' => Daemon::sharedSocket(),
             'SHELL_VERBOSITY' => '1', // makes the default logger report warnings

@@ -3,7 +3,6 @@
 package realapps
 
 import (
-	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -11,7 +10,6 @@ import (
 	"testing"
 
 	"github.com/coatcheck/coatcheck/tests/internal/harness"
-	"github.com/coatcheck/coatcheck/tools/dev/check"
 )
 
 const workers = 8
@@ -49,38 +47,8 @@ func startSite(t *testing.T, daemon *harness.Daemon, db database, docroot string
 	}
 	t.Cleanup(func() { checkErrorLog(t, errorLog) })
 	harness.StartPool(t, dir, harness.PoolConfig{Workers: workers, Ini: ini, Conf: poolConf, Docroot: docroot, Extensions: true})
-
-	socket := filepath.Join(dir, "web.sock")
-	config := filepath.Join(dir, "nginx.conf")
-	harness.Must(t, os.WriteFile(config, fmt.Appendf(nil, nginxConfig, socket, docroot, filepath.Join(dir, "fpm.sock")), 0o644))
-	nginx := exec.Command(check.RequireProgram(t, "nginx"), "-p", dir, "-c", config, "-e", "stderr")
-	harness.StartProcess(t, filepath.Join(dir, "nginx.log"), nginx).AwaitSocket(t, socket)
-	return socket
+	return harness.StartNginx(t, dir, docroot).Socket
 }
-
-// nginx runs as root because php-fpm's socket is owned by the user who runs the tests.
-const nginxConfig = `user root; daemon off; worker_processes 1; pid nginx.pid; error_log stderr;
-events {}
-http {
-	access_log off;
-	client_body_temp_path body; proxy_temp_path proxy; fastcgi_temp_path fastcgi;
-	uwsgi_temp_path uwsgi; scgi_temp_path scgi;
-	server {
-		listen unix:%s;
-		root %s;
-		index index.php;
-		location / {
-			try_files $uri $uri/ /index.php$is_args$args;
-		}
-		location ~ \.php$ {
-			try_files $fastcgi_script_name =404;
-			include /etc/nginx/fastcgi_params;
-			fastcgi_param SCRIPT_FILENAME $document_root$fastcgi_script_name;
-			fastcgi_pass unix:%s;
-		}
-	}
-}
-`
 
 var sessionError = regexp.MustCompile(`.*(coatcheck at |coatcheck migration \(\w+\): failed |coatcheck: |session_\w+\(\): |Failed to write session|Fatal error).*`)
 

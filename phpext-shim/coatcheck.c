@@ -18,6 +18,7 @@
 #include "php_coatcheck.h"
 #include "php_coatcheck_compat.h"
 #include "coatcheck_arginfo.h"
+#include "src/log_limit.h"
 #include "src/session/migration.h"
 #include "src/session/session.h"
 #include "ext/spl/spl_exceptions.h"
@@ -130,6 +131,7 @@ static ZEND_MODULE_POST_ZEND_DEACTIVATE_D(coatcheck)
 {
 	coat_migration_cleanup();
 	coat_session_cleanup();
+	coat_reset_log_limits();
 	for (coat_connection *conn = COAT_G(connections); conn; conn = conn->next) {
 		coat_end_request(conn);
 	}

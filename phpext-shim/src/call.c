@@ -3,6 +3,7 @@
 #include "src/client/bound_locks.h"
 #include "src/client/client.h"
 #include "src/cache/near_cache.h"
+#include "src/log_limit.h"
 #include "src/session/session.h"
 
 /* Reports whether the caller is a Swoole coroutine. */
@@ -287,4 +288,5 @@ PHP_FUNCTION(coatcheck_end_request)
 		coat_end_worker_request(conn);
 	}
 	coat_reset_session_history();
+	coat_reset_log_limits();
 }

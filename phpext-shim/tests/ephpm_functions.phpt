@@ -19,7 +19,9 @@ print_json(ephpm_kv_incr('text'));
 $seen = ephpm_kv_wait('w', 0, 100);
 print_json($seen['value'], ephpm_kv_wait('w', $seen['version'], 20), ephpm_kv_flush_all(), ephpm_kv_get('text'));
 $daemon->kill();
+coatcheck_end_request(); // a request reports only its first failure
 print_json(ephpm_kv_get('k'));
+coatcheck_end_request();
 print_json(ephpm_kv_set('k', 'v'));
 ?>
 --EXPECTF--

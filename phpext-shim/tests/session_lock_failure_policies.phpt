@@ -21,6 +21,7 @@ foreach (['unlocked', 'readonly', 'fail'] as $id) {
     echo read_session($daemon->socket, $id), ' ';
     $holder->resume();
     echo $holder->wait(), read_session($daemon->socket, $id), ' ', $daemon->countLocks(), " locks\n";
+    coatcheck_end_request();
 }
 readfile($error_log);
 ?>

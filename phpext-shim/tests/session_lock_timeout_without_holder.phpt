@@ -16,6 +16,7 @@ foreach (['unlocked', 'readonly', 'fail'] as $policy) {
     ini_set('coatcheck.lock_failure', $policy);
     var_dump(start_session('free'));
     session_abort();
+    coatcheck_end_request();
 }
 readfile($error_log);
 ?>

@@ -5,6 +5,7 @@ declare(strict_types=1);
 namespace Coatcheck\Client;
 
 use Coatcheck\BusyException;
+use Coatcheck\Client\Transport\Deadline;
 
 /**
  * Inspects the current PHP request and its call stack.
@@ -20,6 +21,8 @@ final class RequestContext
 
     /** Limits the memory of a worker that never collects its waits. */
     private const MAX_WAITS = 100;
+
+    private const LOG_INTERVAL_SECONDS = 10;
 
     /** "laravel" or "symfony", which selects the advice of the contention report. */
     public static string $framework = '';
@@ -40,13 +43,32 @@ final class RequestContext
     /** Whether this request has read a session that it did not create. */
     public static bool $hasReadSession = false;
 
+    /** @var array<string, Deadline> by the kind of message */
+    private static array $silentUntil = [];
+
     /** Must be called between the requests of a long-running worker. */
     public static function reset(): void
     {
         self::$createdSessionId = null;
         self::$hasReadSession = false;
         self::$waits = [];
+        self::$silentUntil = [];
         unset($_SERVER[self::ROUTE_VARIABLE]);
+    }
+
+    /**
+     * Returns true for this request's first message of a kind, and then once in ten seconds. Without
+     * error_log, messages share nginx's buffer of 4 KiB with the headers, and cause a 502 if they fill it.
+     *
+     * @param 'secondary failure'|'missing session'|'lock timeout' $kind
+     */
+    public static function claimLogLine(string $kind): bool
+    {
+        if (isset(self::$silentUntil[$kind]) && !self::$silentUntil[$kind]->hasExpired()) {
+            return false;
+        }
+        self::$silentUntil[$kind] = Deadline::in(self::LOG_INTERVAL_SECONDS);
+        return true;
     }
 
     /**

@@ -8,6 +8,7 @@ use Coatcheck\BusyException;
 use Coatcheck\Client\LockHolder;
 use Coatcheck\Client\Process;
 use Coatcheck\Client\Reason;
+use Coatcheck\Client\RequestContext;
 use Coatcheck\Client\SessionHandle;
 use Coatcheck\ConnectionException;
 use Coatcheck\Exception as CoatcheckException;
@@ -85,7 +86,7 @@ final class Warnings
         $warning = self::format($socket, $id, $waited, "$holderDescription; " . self::CONSEQUENCES[$lockFailure]);
         if ($lockFailure === 'fail') {
             self::raise($warning);
-        } else {
+        } elseif (RequestContext::claimLogLine('lock timeout')) {
             Process::logError($warning);
         }
     }

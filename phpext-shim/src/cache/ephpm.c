@@ -4,6 +4,7 @@
 #include "ephpm_arginfo.h"
 #include "src/client/client.h"
 #include "src/cache/near_cache.h"
+#include "src/log_limit.h"
 
 #define COAT_MAX_TTL_S 1000000000000
 
@@ -43,11 +44,40 @@ static void coat_ephpm_begin(coat_ephpm_request *request, const char *method, co
 	coat_put_zstr(request->params, "key", key);
 }
 
+static void coat_ephpm_warn(const coat_ephpm_request *request)
+{
+	php_error_docref(NULL, E_WARNING, "coatcheck at %s: %s", request->batch.conn->socket, request->err.message);
+}
+
+/* Only the warning tells a failure from a miss, so an error handler or error_get_last() gets every one.
+ * Without a handler, repetitions are suppressed as by the @ operator. */
+static void coat_ephpm_report_failure(const coat_ephpm_request *request)
+{
+	bool is_reported_by_php = Z_ISUNDEF(EG(user_error_handler)) && (EG(error_reporting) & E_WARNING);
+
+	if (!is_reported_by_php || coat_claim_log_line(COAT_LOG_EPHPM_FAILURE)) {
+		coat_ephpm_warn(request);
+		return;
+	}
+	EG(error_reporting) &= ~E_WARNING;
+	zend_try
+	{
+		coat_ephpm_warn(request);
+	}
+	zend_catch
+	{
+		EG(error_reporting) |= E_WARNING; /* the worker would keep the mask after running out of memory */
+		zend_bailout();
+	}
+	zend_end_try();
+	EG(error_reporting) |= E_WARNING;
+}
+
 /* On failure, warns and leaves the return value null. */
 static zend_result coat_ephpm_send(coat_ephpm_request *request, zval *return_value)
 {
 	if (!coat_batch_execute(&request->batch)) {
-		php_error_docref(NULL, E_WARNING, "coatcheck at %s: %s", request->batch.conn->socket, request->err.message);
+		coat_ephpm_report_failure(request);
 		return FAILURE;
 	}
 	coat_to_zval(&request->batch.result, return_value);

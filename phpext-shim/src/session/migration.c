@@ -16,6 +16,7 @@
  */
 
 #include "src/session/migration.h"
+#include "src/log_limit.h"
 #include "src/session/handle.h"
 #include "src/session/store.h"
 #include "src/session/trial.h"
@@ -24,7 +25,6 @@
 
 #define COAT_CAUSE_MAX 400
 #define COAT_LOG_LINE_MAX 1024
-#define COAT_LOG_INTERVAL_MS 10000
 
 typedef enum {
 	COAT_STAGE_TRIAL,
@@ -54,8 +54,6 @@ ZEND_TLS struct {
 	coat_store old;
 	coat_store coatcheck;
 	zend_string *read_id; /* the session to which the stores' data belongs, or NULL */
-	int64_t next_failure_log_ms;
-	int64_t next_missing_log_ms;
 } migration;
 
 static bool coat_is_live(void)
@@ -134,23 +132,13 @@ static ZEND_ATTRIBUTE_FORMAT(printf, 1, 2) void coat_log(const char *format, ...
 	php_log_err_with_severity(line, LOG_WARNING);
 }
 
-/* Without error_log, messages share nginx's buffer with the headers, and a few of them cause a 502. */
-static bool coat_claim_log_line(int64_t *next_ms)
-{
-	if (coat_now_ms() < *next_ms) {
-		return false;
-	}
-	*next_ms = coat_now_ms() + COAT_LOG_INTERVAL_MS;
-	return true;
-}
-
 /* `id` is NULL if the failure concerns no particular session. */
 static void coat_log_failure(const char *action, zend_string *id, const char *cause)
 {
 	bool is_paused = migration.stage == COAT_STAGE_TRIAL && coat_trial_is_paused();
 	zend_string *redacted;
 
-	if (is_paused || !coat_claim_log_line(&migration.next_failure_log_ms)) {
+	if (is_paused || !coat_claim_log_line(COAT_LOG_SECONDARY_FAILURE)) {
 		return;
 	}
 	if (!id || ZSTR_LEN(id) == 0) {
@@ -250,7 +238,7 @@ static void coat_compare_stores(zend_string *id)
 	}
 	if (!coat_stores_differ(id)) { /* a second copy would count against memory_limit */
 		coat_replace_string(&migration.old.data, zend_string_copy(migration.coatcheck.data));
-	} else if (ZSTR_LEN(coat_secondary()->data) == 0 && coat_claim_log_line(&migration.next_missing_log_ms)) {
+	} else if (ZSTR_LEN(coat_secondary()->data) == 0 && coat_claim_log_line(COAT_LOG_MISSING_SESSION)) {
 		coat_log(
 			"session %s was missing from %s", coat_handle_of(ZSTR_VAL(id), ZSTR_LEN(id)).text, coat_secondary_name());
 	}

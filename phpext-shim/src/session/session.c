@@ -22,6 +22,7 @@
  */
 
 #include "src/session/session.h"
+#include "src/log_limit.h"
 #include "src/session/handle.h"
 #include "src/session/label.h"
 #include "php_coatcheck.h"
@@ -112,10 +113,10 @@ static void coat_report_lock_timeout(const coat_session *session)
 
 	snprintf(summary, sizeof(summary), "timed out after %.1f s waiting for", (double)session->waited_ms / 1000);
 	snprintf(cause, sizeof(cause), "%s; %s", session->holder, consequences[session->settings.lock_failure]);
-	if (session->is_loaded) {
-		coat_log_warning(session, summary, cause);
-	} else {
+	if (!session->is_loaded) {
 		coat_warn(session, session->id, summary, cause);
+	} else if (coat_claim_log_line(COAT_LOG_LOCK_TIMEOUT)) {
+		coat_log_warning(session, summary, cause);
 	}
 }
 

@@ -4,8 +4,8 @@ declare(strict_types=1);
 
 namespace Coatcheck\Client\Migration;
 
+use Coatcheck\Client\RequestContext;
 use Coatcheck\Client\SessionHandle;
-use Coatcheck\Client\Transport\Deadline;
 
 /**
  * Keeps a store from affecting a request, and logs what that store has missed.
@@ -15,10 +15,6 @@ use Coatcheck\Client\Transport\Deadline;
 final class StoreGuard
 {
     private const MAX_CAUSE_BYTES = 400;
-    private const LOG_INTERVAL_SECONDS = 10;
-
-    /** @var array<string, Deadline> by the kind of message */
-    private array $silentUntil = [];
 
     public function __construct(private readonly Stage $stage, private readonly string $storeName)
     {
@@ -50,24 +46,17 @@ final class StoreGuard
         }
         self::restoreCookies($cookies);
         $isPaused = $this->stage === Stage::Trial && TrialTransport::isPaused();
-        if ($result === false && !$isPaused) {
+        if ($result === false && !$isPaused && RequestContext::claimLogLine('secondary failure')) {
             $object = $id === '' ? 'sessions' : 'session ' . SessionHandle::of($id);
-            $this->log('failure', "failed to $action $object in $this->storeName: " . self::redact($cause, $id));
+            $this->stage->log("failed to $action $object in $this->storeName: " . self::redact($cause, $id));
         }
         return $result;
     }
 
     public function logMissingSession(#[\SensitiveParameter] string $id): void
     {
-        $this->log('missing', 'session ' . SessionHandle::of($id) . " was missing from $this->storeName");
-    }
-
-    /** Without error_log, messages share nginx's buffer with the headers, and a few of them cause a 502. */
-    private function log(string $kind, string $message): void
-    {
-        if (!isset($this->silentUntil[$kind]) || $this->silentUntil[$kind]->hasExpired()) {
-            $this->silentUntil[$kind] = Deadline::in(self::LOG_INTERVAL_SECONDS);
-            $this->stage->log($message);
+        if (RequestContext::claimLogLine('missing session')) {
+            $this->stage->log('session ' . SessionHandle::of($id) . " was missing from $this->storeName");
         }
     }
 

@@ -447,10 +447,10 @@ final class CoatcheckSessionHandler extends AbstractSessionHandler implements Ma
                 ? 'in read-only mode'
                 : 'without the lock; the write will fail if the session changes in the meantime',
         ));
-        if ($this->logger === null) {
-            Process::logError("coatcheck: $message");
-        } else {
+        if ($this->logger !== null) {
             $this->logger->warning($message);
+        } elseif (RequestContext::claimLogLine('lock timeout')) {
+            Process::logError("coatcheck: $message");
         }
     }
 

@@ -6,6 +6,7 @@ namespace Coatcheck\Symfony\Tests\Session;
 
 use Coatcheck\BusyException;
 use Coatcheck\Client\Client;
+use Coatcheck\Client\RequestContext;
 use Coatcheck\Client\Tests\Support\CgiRequest;
 use Coatcheck\Client\Tests\Support\ChildProcess;
 use Coatcheck\Client\Tests\Support\Daemon;
@@ -181,6 +182,7 @@ final class CoatcheckSessionHandlerTest extends SessionHandlerContract
 
     public function testLockTimeoutBypassesErrorHandlerWithoutLogger(): void
     {
+        RequestContext::reset();
         $holder = $this->createLockHolder();
         $handler = new CoatcheckSessionHandler(self::client(), ['prefix' => '', 'lock_wait' => 0]);
         $errorLog = tmpfile();
@@ -188,11 +190,13 @@ final class CoatcheckSessionHandlerTest extends SessionHandlerContract
         set_error_handler(static fn (int $level, string $message) => throw new \ErrorException($message));
         try {
             self::assertSame('', $handler->read($this->id));
+            $handler->close();
+            self::assertSame('', $handler->read($this->id));
         } finally {
             restore_error_handler();
             ini_set('error_log', (string) $previousLog);
         }
-        self::assertStringContainsString('Failed to lock session', stream_get_contents($errorLog));
+        self::assertSame(1, substr_count(stream_get_contents($errorLog), 'Failed to lock session'));
         $holder->close();
     }
 

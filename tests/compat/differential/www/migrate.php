@@ -5,7 +5,7 @@
 
 declare(strict_types=1);
 
-require __DIR__ . '/../../packages/bootstrap.php';
+require_once __DIR__ . '/../../packages/bootstrap.php';
 
 Coatcheck\Session\migrate(get_cfg_var('coatcheck.migration_stage'), [], new class () implements SessionHandlerInterface {
     /** @var resource|null */

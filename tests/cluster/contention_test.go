@@ -68,13 +68,21 @@ func TestContention_CombinesHolderAndWaiterOfDifferentAgents(t *testing.T) {
 		awaitReport(d, "{[{export 1 1 {->mergeSession()}}] []}")
 	}
 
+	// Denials and hold times reach the other agent too.
+	holder.MustCall("session.open", "id", "abc", "token", "v", "policy", "unlocked", "route", "export")
+	awaitReport(waiterNode, "{[{export 1 1 {->mergeSession()}} {cart 1 0 {}}] []}")
+	report := harness.Field(t, waiterNode.MustCall("server.status", "contention", true), "contention")
+	if export := harness.Field(t, report, "routes").([]any)[0]; fmt.Sprint(harness.Field(t, export, "held_ms")) == "0" {
+		t.Errorf("the other agent's hold time is missing: %v", export)
+	}
+
 	// A change on any node withdraws the suggestion.
 	writer := c.Servers[1].Dial("s")
 	read := writer.MustCall("session.open", "id", "def", "token", "t", "route", "export")
 	writer.MustCall("session.commit", "id", "def", "token", "t", "fencing_token", harness.Field(t, read, "fencing_token"),
 		"data", "x", "ttl_ms", 60_000, "release", true)
-	awaitReport(waiterNode, "{[{export 1 2 {}}] []}")
+	awaitReport(waiterNode, "{[{export 1 2 {}} {cart 1 0 {}}] []}")
 
 	c.Servers[1].Signal(syscall.SIGKILL)
-	awaitReport(waiterNode, "{[{export 1 1 {}}] [server2]}")
+	awaitReport(waiterNode, "{[{export 1 1 {}} {cart 1 0 {}}] [server2]}")
 }

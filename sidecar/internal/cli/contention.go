@@ -23,6 +23,9 @@ func newContention() *cobra.Command {
 waited in the last hour, by the waiting time that they caused. A route that never
 changed the session comes with the line that stops it from blocking others.
 
+In the trial stage of a migration, no request waits. Those that would have are
+counted as failed, although their pages are served.
+
 In a cluster, the report covers all agents and servers.`,
 		Example: "  coatcheck contention\n  coatcheck contention --json",
 		Args:    cobra.NoArgs,
@@ -76,24 +79,36 @@ func writeBlockingRoute(text *strings.Builder, route status.BlockingRoute) {
 	}
 	fmt.Fprintf(text, "%s (%s)\n", formatRoute(route.Route), lock)
 	table := tabwriter.NewWriter(text, 0, 0, 2, ' ', 0)
-	fmt.Fprintf(table, "  Waiting caused:\t%s (waits: %d, failed: %d)\n", status.FormatMillis(route.WaitedMS), route.Waits, route.FailedWaits)
-	fmt.Fprintf(table, "  Most blocked at once:\t%d\n", route.MaxBlocked)
 	heading := "Routes that waited:"
+	if route.WaitedMS > 0 {
+		fmt.Fprintf(table, "  Waiting caused:\t%s (waits: %d, failed: %d)\n", status.FormatMillis(route.WaitedMS), route.Waits, route.FailedWaits)
+		fmt.Fprintf(table, "  Most blocked at once:\t%d\n", route.MaxBlocked)
+	} else {
+		fmt.Fprintf(table, "  Waiting caused:\tnone (failed: %d, denied the lock without a wait)\n", route.FailedWaits)
+		heading = "Routes that would wait:"
+	}
 	for _, waiter := range route.Waiters {
-		fmt.Fprintf(table, "  %s\t%s (%s)\n", heading, formatRoute(waiter.Route), status.FormatMillis(waiter.WaitedMS))
+		fmt.Fprintf(table, "  %s\t%s\n", heading, formatWaiter(waiter))
 		heading = ""
 	}
 	if route.MoreWaiters > 0 {
 		fmt.Fprintf(table, "  \tand %d more\n", route.MoreWaiters)
 	}
 	if route.Holds > 0 {
-		fmt.Fprintf(table, "  Lock held:\t%d times, for %s on average\n", route.Holds, status.FormatMillis(route.HeldMS/int64(route.Holds)))
+		fmt.Fprintf(table, "  Mean hold time:\t%s (holds: %d)\n", status.FormatMillis(route.MeanHoldMS()), route.Holds)
 		fmt.Fprintf(table, "  Session unchanged:\t%d of %d times\n", route.Unchanged, route.Holds)
 	}
 	if s := route.Suggestion; s != nil {
 		fmt.Fprintf(table, "  Suggestion:\t%s:\n  \t%s\n", stripControlChars(s.Action), stripControlChars(s.Code))
 	}
 	_ = table.Flush() // a strings.Builder does not fail
+}
+
+func formatWaiter(waiter status.BlockedRoute) string {
+	if waiter.WaitedMS == 0 {
+		return fmt.Sprintf("%s (failed: %d)", formatRoute(waiter.Route), waiter.Waits)
+	}
+	return fmt.Sprintf("%s (%s)", formatRoute(waiter.Route), status.FormatMillis(waiter.WaitedMS))
 }
 
 func formatRoute(name string) string { return cmp.Or(stripControlChars(name), "(unnamed)") }

@@ -153,6 +153,31 @@ func TestEvents_ExpireAfterPeriod(t *testing.T) {
 	f.assertRanking(t, "[login 5 ms, 1 waits, 0 failed, 1 at once]")
 }
 
+func TestBuildReport_RanksDenialsByTheirNumberOnAllNodes(t *testing.T) {
+	nodes := []*fixture{newFixture(), newFixture()}
+	for n, f := range nodes {
+		// On each node alone, these routes would displace the widget.
+		for i := range 10 * status.MaxBlockingRoutes {
+			f.RecordDenial(route("cart"), fmt.Sprint("page", n, i%status.MaxBlockingRoutes))
+		}
+		for i := range status.MaxBlockedRoutes {
+			f.RecordDenial(route(fmt.Sprint("page", n, i)), "widget")
+		}
+		f.RecordDenial(route("poll"), "widget")
+		f.RecordHold(route("widget"), PlainPHP, time.Duration(n+1)*time.Second, false)
+	}
+	report := BuildReport(Query{}, func(q Query) Sample {
+		sample := nodes[0].Sample(q)
+		sample.Merge(nodes[1].Sample(q))
+		return sample
+	})
+	first := report.Routes[0]
+	got := fmt.Sprintf("%s: %d failed, mostly %s, held for %d ms", first.Route, first.FailedWaits, first.Waiters[0].Route, first.MeanHoldMS())
+	if want := "widget: 12 failed, mostly poll, held for 1500 ms"; got != want {
+		t.Errorf("the first route is %q, want %q", got, want)
+	}
+}
+
 func TestSuggestion_RequiresThatRouteNeverChangedSession(t *testing.T) {
 	for name, code := range map[string]string{
 		"":        "session_write_close();",

@@ -49,7 +49,7 @@ type Pair struct {
 type Blocking struct {
 	Waited time.Duration `cbor:"1,keyasint,omitzero"`
 	Waits  int           `cbor:"2,keyasint,omitzero"`
-	// Failed counts the waits that timed out, were canceled or ended with an error.
+	// Failed counts the waits that timed out, were canceled or ended with an error, and denials.
 	Failed int `cbor:"3,keyasint,omitzero"`
 	// MaxBlocked is the most requests that waited for the holder's route at once on one node.
 	MaxBlocked int `cbor:"4,keyasint,omitzero"`

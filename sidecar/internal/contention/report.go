@@ -84,8 +84,9 @@ func (s *Sample) addUsage(route Route, usage Usage) {
 	s.Usage[route] = usage
 }
 
-// BuildReport ranks the routes that q covers by the waiting time that they caused. It calls collect
-// once for the waits and, if session locks are among them, once for the usage of the listed routes.
+// BuildReport ranks the routes that q covers by the waiting time that they caused, and then by the
+// number of waits, because denials take no time. It calls collect once for the waits and, if session
+// locks are among them, once for the usage of the listed routes.
 func BuildReport(q Query, collect func(Query) Sample) *status.Contention {
 	waits := collect(q)
 	totals := make(map[Route]Blocking)

@@ -409,13 +409,15 @@ func (c *Client) isTracked(h *heldLock) bool {
 }
 
 func (l *Locker) recordHoldEnd(h *heldLock) {
-	if h.granted {
-		l.held.Add(-1)
-		l.cfg.Metrics.Hold.Observe(time.Since(h.acquiredAt).Seconds())
+	if !h.granted {
+		return
 	}
-	if h.granted && h.session {
+	duration := time.Since(h.acquiredAt)
+	l.held.Add(-1)
+	l.cfg.Metrics.Hold.Observe(duration.Seconds())
+	if h.session {
 		mayHaveChanged := h.changed.Load() || h.abandoned.Load() // a killed holder may have meant to write
-		l.contention.RecordHold(h.route(), h.request.Framework, time.Since(h.acquiredAt), mayHaveChanged)
+		l.contention.RecordHold(h.route(), h.request.Framework, duration, mayHaveChanged)
 	}
 }
 

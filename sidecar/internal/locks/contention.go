@@ -19,7 +19,8 @@ func (l *Locker) BeginWait(cmd command.Acquirer, blocker *command.Holder, now in
 	return wait
 }
 
-// RecordDenial records that cmd found its lock held, and continues without waiting for it.
+// RecordDenial records that cmd found its lock held, and did not wait for it. Between a release and
+// the next grant, there is no holder to count it under.
 func (l *Locker) RecordDenial(cmd command.Acquirer) {
 	if holder := cmd.LockGrant().Holder; holder != nil {
 		l.contention.RecordDenial(contention.RouteOf(cmd, cmd.LockClaim().Client), holder.Client.Route)

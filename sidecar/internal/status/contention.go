@@ -9,7 +9,7 @@ const (
 // Contention lists the routes that held a lock while other requests waited, in the last hour and on
 // all nodes.
 type Contention struct {
-	Routes     []BlockingRoute `json:"routes"` // by descending WaitedMS
+	Routes     []BlockingRoute `json:"routes"` // by descending WaitedMS, then Waits
 	MoreRoutes int             `json:"more_routes"`
 	// MissingNodes did not respond, so their clients are not included.
 	MissingNodes []string `json:"missing_nodes,omitempty"`
@@ -24,16 +24,25 @@ type BlockingRoute struct {
 
 	WaitedMS    int64 `json:"waited_ms"`
 	Waits       int   `json:"waits"`
-	FailedWaits int   `json:"failed_waits"` // timed out, canceled or failed; included in Waits
+	FailedWaits int   `json:"failed_waits"` // timed out, canceled, failed or denied; included in Waits
 	MaxBlocked  int   `json:"max_blocked"`  // concurrent waiters on one node
 
 	Holds     int   `json:"holds"`     // of session locks, contended or not
 	HeldMS    int64 `json:"held_ms"`   // their total duration
 	Unchanged int   `json:"unchanged"` // holds that did not change the session
 
-	Waiters     []BlockedRoute `json:"waiters"` // by descending WaitedMS
+	Waiters     []BlockedRoute `json:"waiters"` // by descending WaitedMS, then Waits
 	MoreWaiters int            `json:"more_waiters"`
 	Suggestion  *Suggestion    `json:"suggestion,omitempty"` // set if the route never changed a session
+}
+
+// MeanHoldMS returns the mean duration of the holds, rounded up, or 0 if none has ended.
+func (r BlockingRoute) MeanHoldMS() int64 {
+	holds := int64(r.Holds)
+	if holds == 0 {
+		return 0
+	}
+	return (r.HeldMS + holds - 1) / holds
 }
 
 // BlockedRoute is a route that waited for a BlockingRoute.

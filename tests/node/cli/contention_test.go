@@ -3,8 +3,10 @@ package cli
 import (
 	"encoding/json"
 	"fmt"
+	"regexp"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/coatcheck/coatcheck/sidecar/client"
 	"github.com/coatcheck/coatcheck/tests/internal/harness"
@@ -157,12 +159,82 @@ func TestContention_ChargesEveryHolderThatAReaderWaitsFor(t *testing.T) {
 	enqueue(2, "read_only", true, "route", "poll")
 	sh.MustCall("session.release", "id", alice, "token", "first")
 	harness.Must(t, <-opened)
-	// This attempt ensures that the daemon has seen the second holder before it leaves.
+	// This attempt ensures that the daemon has seen the second holder before it leaves. It fails.
 	sh.Dial("s").MustFail(client.Busy, "wait_timeout", "session.open", "id", alice, "token", "third")
 	sh.MustCall("session.release", "id", alice, "token", "second")
 	harness.Must(t, <-opened)
 
-	if got := sh.contention(); len(got) != 2 || got["login"].Waits != 2 || got["export"].Waits != 1 || got["export"].FailedWaits != 0 {
-		t.Errorf("report = %+v, want two waits for login and one for export", got)
+	if got := sh.contention(); len(got) != 2 || got["login"].Waits != 2 || got["export"].Waits != 2 || got["export"].FailedWaits != 1 {
+		t.Errorf("report = %+v, want two waits for login, and a wait and the failure for export", got)
+	}
+}
+
+func TestContention_TellsOverlapsApartWithoutWaits(t *testing.T) {
+	sh := newShell(t)
+	holder, other := sh.Dial("s"), sh.Dial("s")
+	// hold locks a session, and sends the other requests as a migration's trial does.
+	hold := func(route, otherRoute string, overlaps int) (release func()) {
+		holder.MustCall("session.open", "id", route, "token", "t", "route", route)
+		for range overlaps {
+			other.MustCall("session.open", "id", route, "token", "u", "policy", "unlocked", "route", otherRoute)
+		}
+		return func() { holder.MustCall("session.release", "id", route, "token", "t") }
+	}
+	finishExport := hold("export", "poll", 3)
+	for range 4 {
+		hold("widget", "widget", 5)()
+	}
+	hold("cart", "poll", 1)()
+	for range 19 {
+		hold("cart", "", 0)()
+	}
+	if got := sh.contention()["export"]; got.FailedWaits != 3 || got.Holds != 0 {
+		t.Errorf("a running export is reported as %+v", got)
+	}
+	finishExport()
+
+	const entry = `%s \(session lock.*
+  Waiting caused: +none \(failed: %d, denied the lock without a wait\)
+  Routes that would wait: +%s \(failed: %[2]d\)
+  Mean hold time: +(.+) \(holds: %[4]d\)
+(?s:.*)`
+	pattern := fmt.Sprintf(entry, "widget", 20, "widget", 4) + fmt.Sprintf(entry, "export", 3, "poll", 1) + fmt.Sprintf(entry, "cart", 1, "poll", 20)
+	report := sh.run("contention").out
+	found := regexp.MustCompile(pattern).FindStringSubmatch(report)
+	if found == nil {
+		t.Fatalf("the report does not match %s:\n%s", pattern, report)
+	}
+	parseMean := func(text string) time.Duration {
+		mean, err := time.ParseDuration(strings.ReplaceAll(text, " ", ""))
+		harness.Must(t, err)
+		return mean
+	}
+	// The export spans all other holds, however busy the machine is.
+	if widget, export, cart := parseMean(found[1]), parseMean(found[2]), parseMean(found[3]); export <= max(widget, cart) {
+		t.Errorf("the export does not have the longest holds:\n%s", report)
+	}
+	if log := sh.Log(); strings.Contains(log, "lock wait") {
+		t.Errorf("a denial was logged:\n%s", log)
+	}
+}
+
+func TestContention_CountsOnlyDeniedSessionOpens(t *testing.T) {
+	sh := newShell(t)
+	holder := sh.Dial("s")
+	holder.MustCall("session.open", "id", alice, "token", "t", "route", "export")
+	holder.MustCall("lock.acquire", "name", "job", "token", "t", "route", "cron")
+	other := sh.Dial("s")
+	other.MustCall("session.exists", "id", alice) // PHP's collision check
+	other.MustCall("session.import", "id", alice, "data", "x", "ttl_ms", 60_000)
+	other.MustCall("session.open", "id", alice) // with locking turned off
+	other.MustFail(client.Busy, "wait_timeout", "lock.acquire", "name", "job", "token", "u")
+	if got := sh.contention(); len(got) > 0 {
+		t.Errorf("report = %+v, want none", got)
+	}
+
+	other.MustCall("session.open", "id", alice, "read_only", true, "policy", "unlocked")
+	other.MustFail(client.Busy, "wait_timeout", "session.open", "id", alice, "token", "u", "policy", "fail")
+	if got := sh.contention()["export"]; got.FailedWaits != 2 {
+		t.Errorf("got %+v, want two failures", got)
 	}
 }

@@ -102,6 +102,27 @@ func TestStatusPage_ExplainsIncompleteClusters(t *testing.T) {
 	}
 }
 
+func TestStatusPage_ShowsContentionWithoutWaits(t *testing.T) {
+	f := newFixture(t)
+	f.cfg.Status = func(ctx context.Context, q status.Query) status.Report {
+		report := f.report(ctx, q)
+		report.Contention = &status.Contention{Routes: []status.BlockingRoute{{
+			Route: "export", Kind: "session", Waits: 7, FailedWaits: 7, Holds: 2, HeldMS: 4800,
+			Waiters: []status.BlockedRoute{{Route: "poll", Waits: 4}, {Route: "cart", Waits: 3}},
+		}}}
+		return report
+	}
+	f.h = New(f.cfg)
+	_, body := f.request("GET", "/")
+	_, panel, _ := strings.Cut(body, `id="contention"`)
+	panel, _, _ = strings.Cut(panel, "</section>")
+	for text, want := range map[string]bool{"7 failed": true, "4 failed": true, "2.4 s": true, "2 holds": true, "0 ms": false, "at once": false} {
+		if strings.Contains(panel, text) != want {
+			t.Errorf("the panel contains %q = %t, want %t: %s", text, !want, want, panel)
+		}
+	}
+}
+
 func TestStatusPage_ShowsPoolOrItsError(t *testing.T) {
 	for want, pool := range map[string]*status.Pool{
 		"2 of 5 workers are busy": {Workers: &status.Workers{Name: "www", Busy: 2, Idle: 3}},

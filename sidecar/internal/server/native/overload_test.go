@@ -98,7 +98,7 @@ func TestWait_ChargesInputBuffer(t *testing.T) {
 	check.Eventually(t, "all quota is released", func() bool { return quota.Used() == 0 && srv.s.cfg.Tenant.Waiters.Used() == 0 })
 }
 
-func TestLog_OmitsProbesOfSessionLocks(t *testing.T) {
+func TestLog_OmitsSessionLocksDeniedWithoutWait(t *testing.T) {
 	srv := startServer(t, nil)
 	srv.connect().mustCall("session.open", "id", "abc", "token", "holder")
 	for waitMillis := range 2 {
@@ -116,7 +116,7 @@ func TestLog_RateLimitsClientEvents(t *testing.T) {
 	cli := srv.connect()
 	holder.mustCall("session.open", "id", "abc", "token", "holder")
 	for i := range n {
-		cli.mustFail(wire.Busy, "", "session.open", "id", "abc", "token", "other")
+		cli.mustFail(wire.Busy, "", "session.open", "id", "abc", "token", "other", "wait_ms", 1)
 		cli.mustFail(wire.Refused, "", "session.commit", "id", "abc", "token", "other", "fencing_token", 1<<40, "data", "x", "ttl_ms", 60_000)
 		cli.mustCall("lock.acquire", "name", "l", "token", fmt.Sprint("t", i))
 		cli.mustCall("lock.force_release", "name", "l")

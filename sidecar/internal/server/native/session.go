@@ -74,14 +74,18 @@ func sessionOpen(c *conn, req wire.SessionOpenRequest) (wire.SessionOpenResponse
 	client := cmd.Client
 	id := string(req.ID)
 	return acquireOrWait(c, cmd, req.WaitMillis, func(res acquireResult) (wire.SessionOpenResponse, error) {
-		// A migration's trial never waits, and would log ordinary overlaps for weeks.
-		if res.Status == command.Busy && readIfBusy && res.waited == 0 {
+		if res.Status != command.Busy {
+			return openResponse(&res), nil
+		}
+		if res.waited == 0 {
+			// In a migration's trial, every overlap ends here. Logging them would use up the rate
+			// limit that real timeouts need.
 			c.s.locker.RecordDenial(res.cmd)
-		} else if res.Status == command.Busy {
+		} else {
 			c.logBusy(id, client, res)
-			if !readIfBusy {
-				return wire.SessionOpenResponse{}, busyError(&res)
-			}
+		}
+		if !readIfBusy {
+			return wire.SessionOpenResponse{}, busyError(&res)
 		}
 		return openResponse(&res), nil
 	})
@@ -106,7 +110,7 @@ func openResponse(res *acquireResult) wire.SessionOpenResponse {
 	return resp
 }
 
-// logBusy logs a failed session lock acquisition, identifying both the waiter and the holder.
+// logBusy logs a timed-out wait for a session lock, identifying both the waiter and the holder.
 func (c *conn) logBusy(id string, client *command.ClientInfo, res acquireResult) {
 	attrs := []any{
 		"session", command.HandleOf(id), "tenant", c.s.cfg.Tenant.Name, "pid", client.PID, "route", client.Route,

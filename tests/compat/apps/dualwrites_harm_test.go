@@ -2,15 +2,12 @@ package apps
 
 import (
 	"fmt"
-	"net/url"
 	"os"
 	"path/filepath"
-	"regexp"
 	"strings"
 	"sync"
 	"syscall"
 	"testing"
-	"time"
 
 	"github.com/coatcheck/coatcheck/tests/internal/harness"
 	"github.com/coatcheck/coatcheck/tools/dev/check"
@@ -104,25 +101,6 @@ func TestDualWrites_ReadsEraseNoWriteWhileDaemonIsDown(t *testing.T) {
 func TestDualWrites_OwnCallbacksStillExtendUnchangedSessions(t *testing.T) {
 	forEachStage(t, stagesOnOldStore, func(t *testing.T, s stage) {
 		startLegacySite(t, "files", s).newBrowser().expectBody("/callbacks.php", "extended")
-	})
-}
-
-func TestDualWrites_TrialReportsPageThatFetchesItsOwnSite(t *testing.T) {
-	forEachStage(t, []stage{stageBefore, stageTrial}, func(t *testing.T, s stage) {
-		legacy := startLegacySite(t, "redis", s)
-		b := legacy.newBrowser()
-		b.expectBody("/count.php?add", "1")
-		harness.RequireFasterThan(t, "a page that fetches its own site", time.Second, func() {
-			b.expectBody("/fetch.php?url="+url.QueryEscape(legacy.pool.Web.URL+"/count.php"), "1")
-		})
-		if s == stageBefore {
-			return
-		}
-		entry := regexp.MustCompile(`fetch.php .*\n.*failed: [1-9]`)
-		harness.Eventually(t, harness.Timeout, "the report names the route", func() (bool, string) {
-			report := legacy.reportContention()
-			return entry.MatchString(report), report
-		})
 	})
 }
 

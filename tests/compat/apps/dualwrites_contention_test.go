@@ -30,7 +30,7 @@ func TestDualWrites_GuideFindsPageThatRequestsItsOwnSite(t *testing.T) {
 			t.Run("report", func(t *testing.T) {
 				entry := regexp.MustCompile(`export \(.*\n.*none \(failed: 1,.*\n.*\n.*\(holds: 1\)`)
 				harness.Eventually(t, harness.Timeout, "the page has as many failures as holds", func() (bool, string) {
-					if len(m.findMessages("no response within")) > 0 {
+					if m.rolling[0].countPauses() > 0 {
 						t.Skip("the machine is so busy that a trial has given up on the daemon")
 					}
 					report := m.rolling[0].releases[stageTrial].reportContention()

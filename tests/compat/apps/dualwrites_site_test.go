@@ -15,6 +15,7 @@ import (
 	"slices"
 	"strings"
 	"sync/atomic"
+	"syscall"
 	"testing"
 
 	"github.com/coatcheck/coatcheck/tests/internal/harness"
@@ -243,6 +244,9 @@ func (m *migratingSite) startRelease(h *rollingHost, s stage) *site {
 		cfg.app = "php"
 	}
 	dir := installApp(m.t, cfg.app)
+	// A paused trial leaves its marker here.
+	cfg.env["TMPDIR"] = harness.NewDir(m.t)
+	harness.MkdirForWorkers(m.t, cfg.env["TMPDIR"])
 	switch {
 	case m.app == laravel:
 		writeFile(m.t, filepath.Join(dir, ".env"), "SESSION_DRIVER="+m.env["SHOP_SESSIONS"]+"\n"+m.guide.dotEnv.format(s))
@@ -318,6 +322,26 @@ func (m *migratingSite) findMessages(text string) (lines []string) {
 		lines = append(lines, pattern.FindAllString(pool.Log(), -1)...)
 	}
 	return lines
+}
+
+// countPauses returns how often the host's trial has given up on coatcheck.
+func (h *rollingHost) countPauses() int {
+	return strings.Count(h.releases[stageTrial].pool.Log(), "(trial): failed to reach coatcheck")
+}
+
+// resumeTrial ends any pause, which the extension keeps in its workers and the packages in a marker.
+func (h *rollingHost) resumeTrial(t *testing.T) {
+	release := h.releases[stageTrial]
+	killed := release.pool.Children(t)
+	for _, pid := range killed {
+		harness.Must(t, syscall.Kill(pid, syscall.SIGKILL))
+	}
+	harness.Eventually(t, harness.Timeout, "php-fpm replaces its workers", func() (bool, string) {
+		started := slices.DeleteFunc(release.pool.Children(t), func(pid int) bool { return slices.Contains(killed, pid) })
+		return len(started) == release.config.workers, fmt.Sprint(len(started), " new workers")
+	})
+	harness.Must(t, os.RemoveAll(release.config.env["TMPDIR"]))
+	harness.MkdirForWorkers(t, release.config.env["TMPDIR"])
 }
 
 func (m *migratingSite) hasHostIn(s stage) bool {

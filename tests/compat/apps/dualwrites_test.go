@@ -288,34 +288,26 @@ func TestDualWrites_SurviveFaults(t *testing.T) {
 
 			m.deployEverywhere(stageTrial)
 			m.requireTrialGivesUpOnElection(cluster)
-			time.Sleep(trialPause)
 			m.requireTrialGivesUpOnKilledAgents()
-			time.Sleep(trialPause)
-			v := m.logIn()
-			for _, agent := range agents {
-				agent.Pause(t)
-			}
-			m.requirePromptFirstPages("a hung agent", v)
-			m.requirePromptPages("a hung agent")
+			m.requireTrialGivesUp("a hung agent", func() {
+				for _, agent := range agents {
+					agent.Pause(t)
+				}
+			})
 			if len(m.findMessages("no response within")) == 0 {
 				t.Error("the trial's timeout was not logged")
 			}
 			for _, agent := range agents {
 				agent.Resume()
 			}
-			cluster.BreakQuorum(agents[0])
-			time.Sleep(trialPause)
-			m.requirePromptPages("no quorum")
-			time.Sleep(trialPause)
-			for _, agent := range agents {
-				agent.Stop()
-				agent.Launch()
-				agent.AwaitSocket(t, agent.Socket())
-			}
-			m.requirePromptPages("an agent that has started without a quorum")
-			if len(m.findMessages("failed to reach coatcheck")) == 0 {
-				t.Error("the outages were not logged")
-			}
+			m.requireTrialGivesUp("no quorum", func() { cluster.BreakQuorum(agents[0]) })
+			m.requireTrialGivesUp("an agent that has started without a quorum", func() {
+				for _, agent := range agents {
+					agent.Stop()
+					agent.Launch()
+					agent.AwaitSocket(t, agent.Socket())
+				}
+			})
 		})
 	}
 }
@@ -329,13 +321,12 @@ func (m *migratingSite) failOverUnderTraffic(cluster *harness.Cluster) {
 }
 
 // requireTrialGivesUpOnElection stops all servers but one, so that the election lasts for the whole check.
-// Only the first pages count, because an agent soon learns that there is no quorum, and fails fast by itself.
 func (m *migratingSite) requireTrialGivesUpOnElection(cluster *harness.Cluster) {
-	v := m.logIn()
-	for _, server := range cluster.Servers[1:] {
-		server.Kill()
-	}
-	m.requirePromptFirstPages("an election", v)
+	m.requireTrialGivesUp("an election", func() {
+		for _, server := range cluster.Servers[1:] {
+			server.Kill()
+		}
+	})
 	for _, server := range cluster.Servers[1:] {
 		server.Start()
 	}
@@ -345,26 +336,32 @@ func (m *migratingSite) requireTrialGivesUpOnElection(cluster *harness.Cluster) 
 // In the other stages, the first pages would wait 4 s for the agent to restart.
 func (m *migratingSite) requireTrialGivesUpOnKilledAgents() {
 	v := m.logIn()
-	for range maxOverlap { // connects every worker
-		m.expectEverywhere(loggedIn, v)
-	}
-	for _, h := range m.rolling {
-		h.daemon.Kill()
-	}
-	m.requirePromptFirstPages("a killed agent", v)
+	m.requireTrialGivesUp("a killed agent", func() {
+		for range maxOverlap { // connects every worker
+			m.expectEverywhere(loggedIn, v)
+		}
+		for _, h := range m.rolling {
+			h.daemon.Kill()
+		}
+	})
 	for _, h := range m.rolling {
 		h.daemon.Start()
 	}
 }
 
-// trialPause is how long a trial skips coatcheck after a fault. It would not notice the next one meanwhile.
-const trialPause = 10 * time.Second
-
 // maxTrialPage leaves room for a busy machine, but not for the waits of the other stages.
 const maxTrialPage = 2 * time.Second
 
-func (m *migratingSite) requirePromptFirstPages(fault string, v *visitor) {
-	for i := range m.hosts {
+// requireTrialGivesUp checks the first page of each host after a fault. Later pages skip coatcheck.
+func (m *migratingSite) requireTrialGivesUp(fault string, inject func()) {
+	v := m.logIn()
+	earlierPauses := make([]int, len(m.rolling))
+	for i, h := range m.rolling {
+		h.resumeTrial(m.t)
+		earlierPauses[i] = h.countPauses()
+	}
+	inject()
+	for i, h := range m.rolling {
 		v.sent = i
 		start := time.Now()
 		v.expect("rotate", loggedIn) // opens the session twice
@@ -373,18 +370,11 @@ func (m *migratingSite) requirePromptFirstPages(fault string, v *visitor) {
 		if elapsed > maxTrialPage {
 			m.t.Errorf("host %d did not give up on %s within %v", i, fault, maxTrialPage)
 		}
-	}
-}
-
-// requirePromptPages checks that each host serves pages well within the default timeout of 5 s.
-func (m *migratingSite) requirePromptPages(fault string) {
-	v := m.logIn()
-	for i := range m.hosts {
-		harness.RequireFasterThan(m.t, fmt.Sprintf("a page of host %d with %s", i, fault), maxTrialPage, func() {
-			v.sent = i
-			v.expect("poll", loggedIn)
+		harness.Eventually(m.t, harness.Timeout, fmt.Sprintf("host %d logs %s", i, fault), func() (bool, string) {
+			return h.countPauses() > earlierPauses[i], h.releases[stageTrial].pool.Tail()
 		})
 	}
+	m.expectEverywhere(loggedIn, v, m.logIn())
 	m.expectEverywhere(noSession, logOut(v))
 }
 
@@ -451,6 +441,9 @@ func TestDualWrites_ShadowCost(t *testing.T) {
 			before, shadow := median(stageBefore), median(stageShadow)
 			t.Logf("%s, extension %t: %v before, %v in trial, %v in shadow, ratio %.2f",
 				source, h.releases[stageShadow].config.extension, before, median(stageTrial), shadow, shadow.Seconds()/before.Seconds())
+			if h.countPauses() > 0 {
+				t.Log("the trial has paused, so its figure is too low")
+			}
 		}
 	}
 }

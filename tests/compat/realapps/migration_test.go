@@ -98,7 +98,7 @@ func TestPHPMyAdmin_StaysLoggedInThroughMigration(t *testing.T) {
 					}
 				}
 				if step == "trial" {
-					continue // a busy host can pause it
+					continue // a busy machine can pause it
 				}
 				if isStored := hasSession(daemon, newcomer.cookie(app.cookie)); isStored != (step != "old") {
 					t.Errorf("%s: session stored in the daemon = %t, want %t", step, isStored, !isStored)

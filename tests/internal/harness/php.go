@@ -89,7 +89,7 @@ func StartPool(t testing.TB, dir string, p PoolConfig) *Pool {
 		lines = append(lines, "user="+Worker.Username, "group="+Worker.Gid)
 	}
 	for file, lines := range map[string][]string{ini: p.Ini, conf: append(lines, p.Conf...)} {
-		text := strings.ReplaceAll(strings.Join(lines, "\n")+"\n", "DIR", dir)
+		text := strings.NewReplacer("TMPDIR", "TMPDIR", "DIR", dir).Replace(strings.Join(lines, "\n") + "\n")
 		Must(t, os.WriteFile(file, []byte(text), 0o644))
 	}
 	command := slices.Concat(p.Wrapper, []string{check.RequireFPM(t), "-F", "-R", "-y", conf, "-c", ini})

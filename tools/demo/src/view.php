@@ -102,10 +102,11 @@ function renderBlockingRoute(array $route): string
 
     return sprintf(
         '<article class="card"><h3>%s</h3><p class="verdict bad"><strong>%d ms</strong> of waiting caused for %s</p>
-        <p>It left the session unchanged %d of %d times.</p>%s</article>',
+        <p>It held the lock for %d ms on average, and left the session unchanged %d of %d times.</p>%s</article>',
         escapeHtml(basename($route['route'])),
         $route['waited_ms'],
         escapeHtml(implode(', ', $waiters)),
+        ceil($route['held_ms'] / max(1, $route['holds'])),
         $route['unchanged'],
         $route['holds'],
         $suggestion === null ? '' : sprintf('<p>%s: <code>%s</code></p>', escapeHtml($suggestion['action']), escapeHtml($suggestion['code']))

@@ -114,7 +114,8 @@ abstract class Account
     /** Requests a page with the visitor's cookies, and gives up before the default lock_wait. */
     private static function fetchUser(string $url): string
     {
-        $context = stream_context_create(['http' => ['header' => "Cookie: {$_SERVER['HTTP_COOKIE']}", 'timeout' => 20]]);
+        $cookies = "Cookie: {$_SERVER['HTTP_COOKIE']}";
+        $context = stream_context_create(['http' => ['header' => $cookies, 'timeout' => 20]]);
         return json_decode(file_get_contents($url, context: $context), flags: JSON_THROW_ON_ERROR)->user;
     }
 

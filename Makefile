@@ -56,13 +56,14 @@ docs: ## Build the documentation site in bin/site
 	tools/dev/install.sh docs
 	mkdocs build
 
-bench: ## Benchmark against phpredis, Redis, memcached and files (30 minutes)
+bench: ## Benchmark against phpredis, Redis, memcached and files (35 minutes)
 	tools/dev/install.sh build run bench
 	$(MAKE) build ext
 	tests/bench/run.sh
 	tests/bench/run.sh -suite values
 	tests/bench/run.sh -suite near-cache
 	tests/bench/run.sh -suite memory
+	BENCH_TRIAL=1 $(GO) test -v -count 1 -timeout 30m -run TrialUnderLoad ./tests/compat/apps
 
 bench-cluster: ## Compare a cluster with Redis, etcd and Valkey (needs root and micromamba; 5 minutes)
 	tools/dev/install.sh build bench bench-cluster

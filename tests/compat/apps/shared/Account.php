@@ -84,6 +84,7 @@ abstract class Account
             'poll', 'peek', 'show' => null,
             'prepare' => $this->prepare($argument),
             'export' => str_starts_with($argument, 'http:') ? self::fetchUser($argument) : $this->export($argument),
+            'work' => $this->work((int) $argument),
             'form' => $this->issueToken(),
             'add' => $this->set('cart', [...$this->get('cart') ?? [], $argument]),
             'issue-voucher' => $this->set('voucher', true),
@@ -117,6 +118,13 @@ abstract class Account
         $cookies = "Cookie: {$_SERVER['HTTP_COOKIE']}";
         $context = stream_context_create(['http' => ['header' => $cookies, 'timeout' => 20]]);
         return json_decode(file_get_contents($url, context: $context), flags: JSON_THROW_ON_ERROR)->user;
+    }
+
+    /** Keeps the session open, as a slow query would, and changes it. */
+    private function work(int $milliseconds): void
+    {
+        usleep(1000 * $milliseconds);
+        $this->set('last_activity', hrtime(true));
     }
 
     private function prepare(string $user): void

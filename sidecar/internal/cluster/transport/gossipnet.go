@@ -20,7 +20,15 @@ const (
 
 	// maxPortAttempts applies to port 0, for which the kernel's choice for TCP may be taken for UDP.
 	maxPortAttempts = 10
+
+	// encryptionVersion is the only one that nodes send, and that may reach memberlist. memberlist 0.7.0
+	// does not authenticate that byte, and panics if a real message is replayed as version 0.
+	encryptionVersion = 1
+	streamHeaderSize  = 5 // the type and length that precede the version in a stream
 )
+
+// errGossipHeader names both causes, because the version's offset depends on the cluster ID.
+var errGossipHeader = errors.New("gossip message has another cluster ID or encryption version")
 
 // gossipNetwork implements memberlist.Transport. Unlike memberlist's own, it starts every TCP
 // connection with the challenge.
@@ -60,9 +68,13 @@ func (n *gossipNetwork) listen(bind netip.AddrPort) (err error) {
 
 func (n *gossipNetwork) port() int { return n.tcp.Addr().(*net.TCPAddr).Port }
 
+// labelSize is the size of the type, length and cluster ID that start every packet, and the dialer's
+// side of a stream. memberlist discards a message with any other label before decrypting it.
+func (n *gossipNetwork) labelSize() int { return 2 + len(n.c.cfg.ID) }
+
 func (n *gossipNetwork) deliverStream(nc net.Conn) {
 	select {
-	case n.streams <- limitGossipStream(nc):
+	case n.streams <- newGossipStream(nc, n.labelSize()+streamHeaderSize):
 	case <-n.ctx.Done():
 		nc.Close()
 	}
@@ -79,6 +91,8 @@ func (n *gossipNetwork) receivePackets() {
 		case err != nil:
 			n.c.limitedLog.Warn("gossip event", "detail", err.Error())
 			sleep(n.ctx, acceptBackoff)
+		case hasUnsupportedVersion(buffer[:size], n.labelSize()):
+			n.c.limitedLog.Warn("gossip event", "detail", errGossipHeader.Error(), "from", from.String())
 		case size > 0:
 			select {
 			case n.packets <- &memberlist.Packet{Buf: bytes.Clone(buffer[:size]), From: from, Timestamp: time.Now()}:
@@ -118,7 +132,7 @@ func (n *gossipNetwork) DialTimeout(address string, timeout time.Duration) (net.
 	if err := runChallenge(n.ctx, nc, time.Until(deadline), n.c.credentials.Load().challengeListener); err != nil {
 		return nil, err
 	}
-	return limitGossipStream(nc), nil
+	return newGossipStream(nc, streamHeaderSize), nil
 }
 
 // PacketCh implements memberlist.Transport.
@@ -134,14 +148,29 @@ func (n *gossipNetwork) Shutdown() error {
 	return nil
 }
 
-// gossipStream is a connection that ends after maxGossipStream bytes.
+// gossipStream is a connection from which memberlist reads one message. It ends after maxGossipStream
+// bytes, or at an unsupported encryption version.
 type gossipStream struct {
 	net.Conn
-	limited io.Reader
+	limited       io.LimitedReader
+	versionOffset int // in the unread input; negative once the version has been read
 }
 
-func limitGossipStream(nc net.Conn) net.Conn {
-	return gossipStream{Conn: nc, limited: io.LimitReader(nc, maxGossipStream)}
+func newGossipStream(nc net.Conn, versionOffset int) *gossipStream {
+	return &gossipStream{Conn: nc, limited: io.LimitedReader{R: nc, N: maxGossipStream}, versionOffset: versionOffset}
 }
 
-func (s gossipStream) Read(b []byte) (int, error) { return s.limited.Read(b) }
+func (s *gossipStream) Read(b []byte) (int, error) {
+	size, err := s.limited.Read(b)
+	if hasUnsupportedVersion(b[:size], s.versionOffset) {
+		s.limited.N = 0
+		return 0, errGossipHeader
+	}
+	s.versionOffset -= size
+	return size, err
+}
+
+// hasUnsupportedVersion is false if input does not include the offset.
+func hasUnsupportedVersion(input []byte, offset int) bool {
+	return offset >= 0 && offset < len(input) && input[offset] != encryptionVersion
+}

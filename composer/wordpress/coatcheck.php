@@ -6,6 +6,7 @@
  * Version: 0.1.0
  * Requires at least: 6.1
  * Requires PHP: 8.1
+ * Update URI: false
  * License: Apache-2.0
  */
 

@@ -88,3 +88,8 @@ func TestShippedText_RefersOnlyToShippedFiles(t *testing.T) {
 		}
 	}
 }
+
+// Without the header, whoever takes the name in the plugin directory supplies the updates.
+func TestWordPressPlugin_OptsOutOfDirectoryUpdates(t *testing.T) {
+	findMatches(t, `(?m)^ \* Update URI: (false)$`, readFile(t, "composer/wordpress/coatcheck.php"), 1)
+}

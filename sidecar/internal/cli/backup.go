@@ -46,7 +46,7 @@ the backup cannot be read back, the command fails and leaves FILE unchanged.
 
 Backups contain every user's session, so treat them as credentials. If the
 daemon encrypts its data, --key-file is required to encrypt the backup.`,
-		Example: "  coatcheck backup /backup/coatcheck.tar\n  coatcheck backup - | zstd > /backup/coatcheck.tar.zst",
+		Example: "  coatcheck backup /backup/coatcheck.tar\n  (umask 077; coatcheck backup - | zstd > /backup/coatcheck.tar.zst)",
 		Args:    cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			err := b.run(cmd.Context(), args[0], cmd.OutOrStdout())

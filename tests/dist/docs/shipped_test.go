@@ -93,3 +93,14 @@ func TestShippedText_RefersOnlyToShippedFiles(t *testing.T) {
 func TestWordPressPlugin_OptsOutOfDirectoryUpdates(t *testing.T) {
 	findMatches(t, `(?m)^ \* Update URI: (false)$`, readFile(t, "composer/wordpress/coatcheck.php"), 1)
 }
+
+// The shell creates these files, and by default everyone can read them.
+func TestExamples_RedirectSecretsToPrivateFiles(t *testing.T) {
+	const redirection = `(?m)^(.*(?:coatcheck backup|cluster secret|openssl rand)\b.* >.*)$`
+	examples := readSources(t, "docs", ".md") + readSources(t, "sidecar/internal/cli", ".go")
+	for line := range findMatches(t, redirection, examples, 7) {
+		if !strings.Contains(line, "(umask 0") {
+			t.Errorf("the example sets no umask: %s", line)
+		}
+	}
+}

@@ -34,14 +34,14 @@ ext: ## Build the PHP extension: phpext-shim/modules/coatcheck.so
 	phpext-shim/build.sh
 
 deb: ## Build the Debian packages coatcheck and php-coatcheck in dist/
-	tools/dev/install.sh build
+	tools/dev/install.sh build packaging
 	tools/packaging/build.sh deb
 
 composer-archives: ## Build the Composer packages and the WordPress plugin in dist/
 	tools/packaging/build.sh composer
 
 release: ## Build every artifact in dist/; PLATFORMS=linux/amd64 limits those of the daemon
-	tools/dev/install.sh build
+	tools/dev/install.sh build packaging
 	tools/packaging/build.sh release
 
 lint: ## Run golangci-lint, actionlint, shellcheck, clang-format, cppcheck, phpcs, mkdocs and, if installed, Psalm

@@ -19,6 +19,7 @@ if test "$PHP_COATCHECK" != "no"; then
   dnl PHP's macros trigger the two warnings that are disabled here.
   COATCHECK_CFLAGS="-Wall -Wextra -Wno-unused-parameter -Wno-missing-field-initializers"
   COATCHECK_CFLAGS="$COATCHECK_CFLAGS -D_GNU_SOURCE -fvisibility=hidden -DZEND_ENABLE_STATIC_TSRMLS_CACHE=1"
+  COATCHECK_CFLAGS="$COATCHECK_CFLAGS -fstack-protector-strong"
   if test "$PHP_COATCHECK_WERROR" != "no"; then
     COATCHECK_CFLAGS="$COATCHECK_CFLAGS -Werror"
   fi

@@ -113,8 +113,12 @@ build_daemon_archive() {
 # build_extension_package builds the extension for the host's PHP. The version names
 # the distribution, so that the packages for several of them can be published together.
 build_extension_package() {
-    local directory=$work/extension script
-    phpext-shim/build.sh
+    local directory=$work/extension script name flags=()
+    # The distribution's hardening flags. As options, they make build.sh discard objects that lack them.
+    for name in CFLAGS CPPFLAGS LDFLAGS; do
+        flags+=("$name=$(dpkg-buildflags --get "$name")")
+    done
+    phpext-shim/build.sh "${flags[@]}"
     # shellcheck source=/dev/null
     DISTRIBUTION=$(. /etc/os-release && echo "$ID${VERSION_ID:-}")
     PHP_VERSION=$(php-config --version | cut -d . -f 1,2)

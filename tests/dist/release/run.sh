@@ -46,6 +46,13 @@ check_daemon() {
     fi
 }
 
+check_hardening() {
+    local headers
+    headers=$(readelf --wide --dyn-syms --segments "$1")
+    [[ $headers == *__stack_chk_fail* ]] || die "$1: no stack protector"
+    [[ $headers == *GNU_RELRO* ]] || die "$1: no read-only relocations"
+}
+
 check_packages() {
     local rpm=dist/coatcheck-$version-1.$machine.rpm
     mkdir "$work"/{tar,deb,rpm,apk}
@@ -64,6 +71,9 @@ check_packages() {
     check_daemon apk
     assert_line "$work/apk/.PKGINFO" "pkgver = $version"
     cmp "$work/apk/.pre-install" tools/packaging/apk/coatcheck.preinst
+
+    dpkg-deb --extract dist/php-coatcheck_*.deb "$work/php-deb"
+    check_hardening "$work/php-deb$(php-config --extension-dir)/coatcheck.so"
 }
 
 # check_archive_licenses includes the platforms whose binaries the host cannot run.

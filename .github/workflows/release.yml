@@ -87,7 +87,8 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-go@v6
         with:
-          go-version-file: go.mod
+          go-version: "1.26"
+          check-latest: true
           cache: false
       - run: make deb build
       - name: Install the extension's package and test it
@@ -117,7 +118,7 @@ jobs:
         shell: bash
         run: |
           version=$(cat VERSION)
-          docker build -f docker/Dockerfile --build-arg COMMIT="$(tools/packaging/commit.sh)" -t "coatcheck:$version" \
+          docker build --pull -f docker/Dockerfile --build-arg COMMIT="$(tools/packaging/commit.sh)" -t "coatcheck:$version" \
             --label "org.opencontainers.image.source=$GITHUB_SERVER_URL/$GITHUB_REPOSITORY" .
           docker run --rm "coatcheck:$version" --version
           docker save "coatcheck:$version" | gzip >"coatcheck-image_${version}_$ARCH.tar.gz"

@@ -3,6 +3,7 @@ package docs
 import (
 	"maps"
 	"os/exec"
+	"strings"
 	"testing"
 )
 
@@ -17,5 +18,18 @@ func TestTestingPage_ListsEveryStepOfTheRelease(t *testing.T) {
 	rows := findMatches(t, "(?m)^\\| `([a-z0-9-]+)` \\|", readFile(t, "docs/internals/testing.md"), 20)
 	if !maps.Equal(steps, rows) {
 		t.Errorf("testing.md lists %v, but test-all.sh runs %v", rows, steps)
+	}
+}
+
+// go.mod's toolchain may lag behind Go's security fixes: raising it makes developers download one.
+func TestWorkflows_UseNewestPatchReleaseOfGo(t *testing.T) {
+	builds := readSources(t, ".github/workflows", ".yml") + readFile(t, "docker/Dockerfile")
+	want := findMatches(t, `(?m)^go (\d+\.\d+)`, readFile(t, "go.mod"), 1)
+	got := findMatches(t, `(?:golang:|go-version(?:-file)?: "?)([\w.]+)`, builds, 1)
+	if !maps.Equal(got, want) {
+		t.Errorf("the workflows and the image use Go %v, want %v", got, want)
+	}
+	if strings.Count(builds, "actions/setup-go@") != strings.Count(builds, "check-latest: true") {
+		t.Error("setup-go needs check-latest, or it uses the runner's cached release")
 	}
 }

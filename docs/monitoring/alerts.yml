@@ -131,6 +131,12 @@ groups:
         annotations:
           summary: "A cluster node is not ready"
           description: "See /readyz on that node for the reason."
+      - alert: CoatcheckCertificateExpiring
+        expr: coatcheck_cluster_certificate_expiry_timestamp_seconds - time() < 14 * 86400
+        labels: {severity: warning}
+        annotations:
+          summary: "A node's certificate or its CA expires within 14 days"
+          description: "The node can then neither reconnect nor start. Replace the files, and run coatcheck cluster reload."
       - alert: CoatcheckMemberDown
         expr: coatcheck_cluster_members_alive < coatcheck_cluster_members
         for: 5m

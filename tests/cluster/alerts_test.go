@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"go.yaml.in/yaml/v3"
 
@@ -108,6 +109,39 @@ func TestAlerts_CorruptReplicas(t *testing.T) {
 	monitor.checkAlerts("three different replicas", "ChecksumMismatchUnresolved")
 }
 
+func TestAlerts_CertificateExpiring(t *testing.T) {
+	check.Slow(t)
+	check.RequireProgram(t, "openssl")
+	t.Parallel()
+	dir := harness.NewDir(t)
+	run := func(script string) {
+		cmd := exec.Command("sh", "-ec", script)
+		cmd.Dir = dir
+		if out, err := cmd.CombinedOutput(); err != nil {
+			t.Fatalf("%s: %v\n%s", script, err, out)
+		}
+	}
+	steps := guideBlocks(t, "cluster-credentials.md", "Certificates", 6)
+	run(steps[0])
+	issueCertificate := func(n *node, days int) {
+		run(strings.NewReplacer("web1", n.name, "3650", fmt.Sprint(days)).Replace(steps[1]))
+	}
+	cl := startCluster(t, config{servers: 1, agents: 1, beforeStart: func(n *node) {
+		issueCertificate(n, 15)
+		n.tls = fmt.Sprintf("cluster_id = 'shop'\ntls_ca = '%s/ca.pem'\ntls_cert = '%[1]s/%[2]s.pem'\ntls_key = '%[1]s/%[2]s-key.pem'\n", dir, n)
+	}})
+	monitor := newAlertMonitor(cl)
+	for _, n := range cl.nodes {
+		issueCertificate(n, 13)
+		n.MustCall("cluster.reload")
+		issueCertificate(n, 15)
+		monitor.checkAlerts(n.name+" before it loads a renewed certificate", "CertificateExpiring")
+		n.MustCall("cluster.reload")
+		monitor.previous = monitor.scrapeNodes() // the alert fires on a single sample
+	}
+	monitor.checkAlerts("renewed certificates")
+}
+
 // awaitLeaderless waits until all running nodes agree on a number of leaderless groups within the
 // given range, and all other groups are led by a running server.
 func (cl *cluster) awaitLeaderless(minGroups, maxGroups int) {
@@ -181,6 +215,9 @@ func (m *alertMonitor) scrapeNodes() map[string]float64 {
 		samples["up{"+target+"}"] = 1
 		for series, value := range metrics {
 			name, labels, _ := strings.Cut(strings.TrimSuffix(series, "}"), "{")
+			if strings.HasSuffix(name, "_timestamp_seconds") {
+				value -= float64(time.Now().Unix()) // promtool's clock starts at 0
+			}
 			if strings.Contains(m.rules, name) {
 				samples[fmt.Sprintf("%s{%s,%s}", name, target, labels)] = value
 			}

@@ -134,6 +134,7 @@ type node struct {
 	zone       string
 	address    string
 	secretFile string
+	tls        string           // additional lines of the cluster section
 	priority   []string         // see priorityCommand
 	netns      *harness.Process // keeps the network namespace alive; nil on loopback
 	pool       *harness.Pool
@@ -219,6 +220,7 @@ func (n *node) start() {
 	}
 	n.Settings += fmt.Sprintf("[cluster]\nrole = '%s'\nsecret_file = '%s'\n", n.role, n.secretFile)
 	n.Settings += fmt.Sprintf("probation = '%v'\n", cmp.Or(cl.config.probation, shortProbation))
+	n.Settings += n.tls
 	if n.role == roleServer {
 		n.Settings += n.serverSettings()
 	} else {

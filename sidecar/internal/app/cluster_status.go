@@ -101,6 +101,10 @@ func (n *clusterNode) collect(emit emitFunc) {
 		int64(n.Routes().CountUnavailable()))
 	emit("coatcheck_cluster_servers_reachable", "Other servers of the cluster that are in contact with this node.",
 		int64(len(n.Routes().Reachable())))
+	if expiry := n.peers.CertificateExpiry(); !expiry.IsZero() {
+		emit("coatcheck_cluster_certificate_expiry_timestamp_seconds", "Unix time at which this node's certificate or its CA expires.",
+			expiry.Unix())
+	}
 	if n.Engine() != nil {
 		n.collectServer(emit)
 	}

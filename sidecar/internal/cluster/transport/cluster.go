@@ -335,8 +335,12 @@ func (c *Cluster) SecretFingerprints() (fingerprints []string) {
 	return fingerprints
 }
 
+// CertificateExpiry returns when the loaded TLSCert or one of its issuers expires, or the zero time
+// if there is none. After that, the node cannot start in any TLSMode.
+func (c *Cluster) CertificateExpiry() time.Time { return c.credentials.Load().expiry }
+
 func (c *Cluster) warnIfCertExpiring() {
-	if creds := c.credentials.Load(); creds.fromFiles && time.Until(creds.cert.Leaf.NotAfter) < certExpiryWarning {
-		c.cfg.Log.Warn("TLS certificate expires soon; renew it or peers will reject this node", "expires", creds.cert.Leaf.NotAfter, "file", c.cfg.TLSCert)
+	if expiry := c.CertificateExpiry(); !expiry.IsZero() && time.Until(expiry) < certExpiryWarning {
+		c.cfg.Log.Warn("TLS certificate expires soon; renew it or peers will reject this node", "expires", expiry, "file", c.cfg.TLSCert)
 	}
 }

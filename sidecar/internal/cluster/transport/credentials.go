@@ -44,7 +44,8 @@ type credentials struct {
 	node      string // node name in cert
 	cert      tls.Certificate
 	roots     *x509.CertPool
-	fromFiles bool // cert was not derived from the secrets
+	fromFiles bool      // cert was not derived from the secrets
+	expiry    time.Time // see Cluster.CertificateExpiry
 }
 
 // loadCredentials reads the secrets, then loads or derives the certificates.
@@ -153,7 +154,7 @@ func (cr *credentials) loadCertificates(cfg *Config) error {
 	}
 	chain, err := x509.ParseCertificates(slices.Concat(cr.cert.Certificate...))
 	if err == nil {
-		cr.node, err = cr.verifyChain(chain)
+		cr.node, cr.expiry, err = cr.verifyChain(chain)
 	}
 	if err != nil {
 		return fmt.Errorf("certificate %s would be rejected by peers: %w", cfg.TLSCert, err)
@@ -165,24 +166,38 @@ func (cr *credentials) loadCertificates(cfg *Config) error {
 }
 
 // verifyChain checks that chain leads to a trusted CA and identifies a node of this cluster. It
-// returns the node name.
-func (cr *credentials) verifyChain(chain []*x509.Certificate) (node string, err error) {
+// returns the node name, and the time until which the check succeeds.
+func (cr *credentials) verifyChain(chain []*x509.Certificate) (node string, expiry time.Time, err error) {
 	if len(chain) == 0 {
-		return "", errors.New("no certificate presented")
+		return "", time.Time{}, errors.New("no certificate presented")
 	}
 	leaf := chain[0]
 	intermediates := x509.NewCertPool()
 	for _, c := range chain[1:] {
 		intermediates.AddCert(c)
 	}
+	var paths [][]*x509.Certificate
 	// A node is both client and server, so its certificate must be valid for both.
 	for _, usage := range []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth, x509.ExtKeyUsageServerAuth} {
-		_, err := leaf.Verify(x509.VerifyOptions{Roots: cr.roots, Intermediates: intermediates, KeyUsages: []x509.ExtKeyUsage{usage}})
+		paths, err = leaf.Verify(x509.VerifyOptions{Roots: cr.roots, Intermediates: intermediates, KeyUsages: []x509.ExtKeyUsage{usage}})
 		if err != nil {
-			return "", err
+			return "", time.Time{}, err
 		}
 	}
-	return nodeNameFromCert(leaf, cr.cluster)
+	node, err = nodeNameFromCert(leaf, cr.cluster)
+	return node, findExpiry(paths), err
+}
+
+// findExpiry returns when the last path to a trusted CA expires, which it does with any of its
+// certificates. There are several paths while a CA is being renewed.
+func findExpiry(paths [][]*x509.Certificate) (expiry time.Time) {
+	for _, path := range paths {
+		earliest := slices.MinFunc(path, func(a, b *x509.Certificate) int { return a.NotAfter.Compare(b.NotAfter) })
+		if earliest.NotAfter.After(expiry) {
+			expiry = earliest.NotAfter
+		}
+	}
+	return expiry
 }
 
 // nodeNameFromCert returns the node name from the certificate's URI SAN for the given cluster.
@@ -218,7 +233,7 @@ func (cr *credentials) authenticate(c tls.ConnectionState) (node string, err err
 	if c.NegotiatedProtocol != protocol {
 		return "", fmt.Errorf("peer does not support protocol %s", protocol)
 	}
-	node, err = cr.verifyChain(c.PeerCertificates)
+	node, _, err = cr.verifyChain(c.PeerCertificates)
 	if _, isUntrusted := errors.AsType[x509.UnknownAuthorityError](err); isUntrusted {
 		err = fmt.Errorf("%w; compare cluster.tls_ca, or use cluster.tls_mode to introduce certificates", err)
 	}

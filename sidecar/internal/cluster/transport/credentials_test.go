@@ -305,6 +305,30 @@ func TestStart_RejectsInvalidCertificate(t *testing.T) {
 	}
 }
 
+func TestCertificateExpiry_IncludesTheCAInEveryMode(t *testing.T) {
+	dir := newTestCA(t)
+	ca, err := tls.LoadX509KeyPair(filepath.Join(dir, caFile), filepath.Join(dir, caKeyFile))
+	check.Must(t, err)
+	for _, mode := range []TLSMode{TLSAccept, TLSPresent, TLSRequire} {
+		cfg, logs := testConfig(t, 1)
+		cfg.TLSMode = mode
+		configureCert(t, &cfg, dir, cfg.ID)
+		node := startNode(t, cfg)
+		if got := node.CertificateExpiry(); got.IsZero() || !got.Before(ca.Leaf.NotAfter) {
+			t.Errorf("mode %d: expiry = %v, want that of the node's certificate", mode, got)
+		}
+
+		template := nodeTemplate(cfg.Name, cfg.ID, ca.Leaf.NotBefore, ca.Leaf.NotAfter.AddDate(1, 0, 0))
+		der, key, err := issueCertificate(template, ca.Leaf, ca.PrivateKey)
+		check.Must(t, err)
+		writeKeyPair(t, cfg.TLSCert, der, cfg.TLSKey, key)
+		check.Must(t, node.Reload())
+		if got := node.CertificateExpiry(); !got.Equal(ca.Leaf.NotAfter) || !logs.hasLine("expires soon") {
+			t.Errorf("mode %d: expiry = %v, want the CA's %v, and a warning in:\n%s", mode, got, ca.Leaf.NotAfter, logs)
+		}
+	}
+}
+
 func TestLog_OmitsSecrets(t *testing.T) {
 	cfg, logs := testConfig(t, 1)
 	node := startNode(t, cfg)

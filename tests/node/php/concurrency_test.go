@@ -9,6 +9,7 @@ import (
 
 	"github.com/coatcheck/coatcheck/sidecar/client"
 	"github.com/coatcheck/coatcheck/tests/internal/harness"
+	"github.com/coatcheck/coatcheck/tools/dev/check"
 )
 
 const (
@@ -232,6 +233,25 @@ func TestLockTimeout_StoresExactlyOneWrite(t *testing.T) {
 		require(t, resp.Fields["error"] == "conflict" && resp.Number("read") == 3, "%s", resp)
 		s.assertStored(v, `{"user":"alice"}`)
 		s.AwaitLog("lock holder overwrote a concurrent session write")
+	})
+}
+
+// Each key stands for an attempt, such as at a one-time code.
+func TestLockTimeout_BypassesAttemptLimitUnlessItFails(t *testing.T) {
+	check.Slow(t)
+	forEachHandler(t, siteConfig{}, func(t *testing.T, s scriptedSite) {
+		for _, policy := range []string{"unlocked", "readonly", "fail"} {
+			v := s.login()
+			first := s.start(v, "set:first:1,pause")
+			second := s.run(v, "set:second:1", noLockWait, "ini[coatcheck.lock_failure]="+policy)
+			count := first.finish().MustBeOK(t).Number("read")
+			if policy == "fail" {
+				second.MustWarn(t, "the session was not started")
+			} else {
+				require(t, second.Number("read") == count, "%s: %s, want the count %d", policy, second, count)
+			}
+			s.assertStored(v, `{"first":"1","user":"eve"}`)
+		}
 	})
 }
 

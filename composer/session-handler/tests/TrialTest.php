@@ -152,6 +152,23 @@ final class TrialTest extends MigrationTestCase
 
     /** @dataProvider fileStores */
     #[DataProvider('fileStores')]
+    public function testLeavesNoLockAfterGivingUpOnPartlySentWrite(string $store): void
+    {
+        TestEnvironment::skipInQuickTier();
+        $this->useStore($store);
+        $request = $this->startPaused('trial', 'count,enlarge,pause,close,pause');
+        $this->daemon->pause();
+        $this->resumeHolder();
+        Daemon::eventually('the request goes on', fn () => file_exists($this->barrierPath('holder-next') . '.reached'));
+        $this->daemon->resume();
+
+        Daemon::eventually('the lock is released', fn () => $this->countLocks() === 0);
+        $this->resumeHolder('holder-next');
+        self::assertSame('1', $request->body());
+    }
+
+    /** @dataProvider fileStores */
+    #[DataProvider('fileStores')]
     public function testWorkerTriesAgainWithoutEndOfRequest(string $store): void
     {
         TestEnvironment::skipInQuickTier();

@@ -438,15 +438,17 @@ static void coat_cancel_batch(coat_batch *batch)
 
 /* Cleans up after a failed attempt. After a timeout the connection stays open, and the response to
  * a ping shows when the daemon recovers. A partly sent batch is completed later if closing the
- * connection would release locks. */
+ * connection would release locks that are still needed. A batch that fails fast gives up the session's. */
 static void coat_abandon_attempt(coat_batch *batch, coat_io io)
 {
 	coat_connection *conn = batch->conn;
+	bool gives_up_only_lock = batch->fail_fast && conn->locks == COAT_SESSION_LOCK;
+	bool needs_locks = batch->holds_lock && !gives_up_only_lock;
 
 	if (io == COAT_IO_TIMEOUT) {
 		conn->is_unresponsive = true;
 	}
-	if ((io != COAT_IO_TIMEOUT && io != COAT_IO_INTERRUPTED) || (conn->unsent_length > 0 && !batch->holds_lock)) {
+	if ((io != COAT_IO_TIMEOUT && io != COAT_IO_INTERRUPTED) || (conn->unsent_length > 0 && !needs_locks)) {
 		coat_connection_close(conn);
 		return;
 	}

@@ -52,6 +52,7 @@ session_start();
 foreach (array_filter(explode(',', $_GET['steps'])) as $step) {
     match ($step) {
         'count' => $_SESSION['n'] = ($_SESSION['n'] ?? 0) + 1,
+        'enlarge' => $_SESSION['padding'] = str_repeat('x', 1 << 20),
         'pause' => $pause($_GET['barrier']),
         'destroy' => session_destroy(),
         'regenerate' => session_regenerate_id(true),

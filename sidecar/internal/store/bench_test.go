@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
+	"github.com/coatcheck/coatcheck/sidecar/internal/command/commandtest"
 )
 
 func BenchmarkGet(b *testing.B) {
@@ -88,6 +89,20 @@ func BenchmarkSession(b *testing.B) {
 		fx.store.Apply(commit)
 		if !commit.Response.Released {
 			b.Fatal("commit did not release the lock")
+		}
+	}
+}
+
+// BenchmarkScan measures a whole iteration over three million keys, in pages of 1,000.
+func BenchmarkScan(b *testing.B) {
+	fx := newFixture(b)
+	for i := range 3_000_000 {
+		fx.set(fmt.Sprint("cache:product:", i), "value", 0)
+	}
+	b.ReportAllocs()
+	for b.Loop() {
+		for cursor, isDone := uint64(0), false; !isDone; isDone = cursor == 0 {
+			cursor = commandtest.Run(fx.apply, &command.Scan{Cursor: cursor, Limit: 1000}).Response.Cursor
 		}
 	}
 }

@@ -130,7 +130,7 @@ func (r *reporter) fetchMemoryDetails(ctx context.Context, tenant string, stats 
 	if tenant == "" {
 		return details, nil
 	}
-	buckets := &command.ListKeyspaces{Header: command.Header{Keyspace: command.Keyspace{Tenant: tenant}}, Limit: 1 << 20}
+	buckets := &command.ListKeyspaces{Header: command.Header{Keyspace: command.Keyspace{Tenant: tenant}}, Limit: candidateBuckets}
 	if _, err := r.read(ctx, buckets); err != nil {
 		return nil, err
 	}
@@ -138,8 +138,13 @@ func (r *reporter) fetchMemoryDetails(ctx context.Context, tenant string, stats 
 	return details, nil
 }
 
-// maxBuckets is the number of buckets listed per tenant. The rest are aggregated.
-const maxBuckets = 8
+const (
+	// maxBuckets is the number of buckets listed per tenant. The rest are aggregated.
+	maxBuckets = 10
+	// candidateBuckets bounds the list from which they are selected. It is long enough that a bucket with a
+	// tenth of the values' memory is always named; see command.ListKeyspaces.
+	candidateBuckets = 32
+)
 
 // categorizeMemory breaks down a tenant's memory usage, largest buckets first.
 func categorizeMemory(s command.Stats, buckets []command.KeyspaceInfo) []status.Category {
@@ -149,20 +154,19 @@ func categorizeMemory(s command.Stats, buckets []command.KeyspaceInfo) []status.
 	if s.NearCacheBytes > 0 {
 		categories = append(categories, status.Category{Name: "Near cache", Bytes: s.NearCacheBytes})
 	}
-	slices.SortFunc(buckets, func(a, b command.KeyspaceInfo) int { return cmp.Compare(b.Bytes, a.Bytes) })
-	others := status.Category{Name: "Other buckets"}
-	for i, b := range buckets {
-		switch {
-		case i >= maxBuckets:
-			others.Entries += b.Values
-			others.Bytes += b.Bytes
-		case b.Keyspace.Bucket == "":
-			categories = append(categories, status.Category{Name: "Values", Entries: b.Values, Bytes: b.Bytes})
-		default:
-			categories = append(categories, status.Category{Name: "Bucket " + b.Keyspace.Bucket, Entries: b.Values, Bytes: b.Bytes})
+	slices.SortFunc(buckets, command.CompareLargestFirst)
+	others := status.Category{Name: "Other buckets", Entries: s.Values, Bytes: s.ValueBytes}
+	for _, b := range buckets[:min(len(buckets), maxBuckets)] {
+		name := "Bucket " + b.Keyspace.Bucket
+		if b.Keyspace.Bucket == "" {
+			name = "Values"
 		}
+		categories = append(categories, status.Category{Name: name, Entries: b.Values, Bytes: b.Bytes})
+		// A bucket may have grown since the totals were read.
+		others.Entries = max(0, others.Entries-b.Values)
+		others.Bytes = max(0, others.Bytes-b.Bytes)
 	}
-	if others.Entries > 0 {
+	if len(buckets) > maxBuckets {
 		categories = append(categories, others)
 	}
 	return categories

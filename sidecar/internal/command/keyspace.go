@@ -139,12 +139,33 @@ type KeyspaceInfo struct {
 	Bytes    int64    `cbor:"4,keyasint,omitzero"` // estimated memory
 }
 
-// ListKeyspaces lists the keyspaces that contain values, up to Limit per node.
+// Add adds the counts of another part of the keyspace.
+func (k *KeyspaceInfo) Add(part KeyspaceInfo) {
+	k.Values += part.Values
+	k.Expiring += part.Expiring
+	k.Bytes += part.Bytes
+}
+
+// CompareLargestFirst orders keyspaces by descending memory usage, and then by name.
+func CompareLargestFirst(a, b KeyspaceInfo) int {
+	if a.Bytes != b.Bytes {
+		return cmp.Compare(b.Bytes, a.Bytes)
+	}
+	return a.Keyspace.Compare(b.Keyspace)
+}
+
+// ListKeyspaces lists the keyspaces whose values take the most memory, up to Limit per node.
+//
+// A keyspace is counted only in the shards and on the nodes where it is among the Limit largest. Its
+// counts are therefore exact unless there are more keyspaces than that, and never fall short by more than
+// 2/Limit of the memory of all values.
 type ListKeyspaces struct {
 	Header                     `cbor:"1,keyasint,omitzero"`
 	Returns[KeyspacesResponse] `cbor:"-"`
 
 	Limit int `cbor:"2,keyasint,omitzero"`
+	// OnlyDatabases selects the buckets that Redis clients can use: the default one and those that are numbered.
+	OnlyDatabases bool `cbor:"3,keyasint,omitzero"`
 }
 
 // Op implements Command.
@@ -166,10 +187,7 @@ func (c *ListKeyspaces) merge(parts []Command) {
 			merged = append(merged, info)
 			continue
 		}
-		sum := &merged[len(merged)-1]
-		sum.Values += info.Values
-		sum.Expiring += info.Expiring
-		sum.Bytes += info.Bytes
+		merged[len(merged)-1].Add(info)
 	}
 	c.Response.Keyspaces = merged
 }

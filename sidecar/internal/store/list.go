@@ -121,34 +121,51 @@ func (s *Store) listOldestLocks(c *command.ListOldestLocks) command.Result {
 	return command.Result{}
 }
 
-// listKeyspaces lists the keyspaces that contain values, for one tenant or all.
+// listKeyspaces lists the largest keyspaces, for one tenant or all.
 func (s *Store) listKeyspaces(c *command.ListKeyspaces) command.Result {
-	r := &c.Response
-	index := make(map[command.Keyspace]int) // into r.Keyspaces
-	s.forEachShard(c, func(w *walker) bool {
-		for _, b := range w.buckets {
-			i, found := index[b.name]
-			if !found && len(index) < c.Limit {
-				i = len(index)
-				found = true
-				index[b.name] = i
-				r.Keyspaces = append(r.Keyspaces, command.KeyspaceInfo{Keyspace: b.name})
-			}
-			if found {
-				r.Keyspaces[i].Values += len(b.values)
-				r.Keyspaces[i].Expiring += len(b.deadlines)
-				r.Keyspaces[i].Bytes += b.bytes
-			}
-			if !w.advance() {
-				return false
+	var sums, ofShard []command.KeyspaceInfo
+	index := make(map[command.Keyspace]int) // into sums
+	s.forEachShard(c, func(w *walker) (isComplete bool) {
+		ofShard, isComplete = w.findLargestBuckets(c, ofShard)
+		for _, info := range ofShard {
+			if i, found := index[info.Keyspace]; found {
+				sums[i].Add(info)
+			} else {
+				index[info.Keyspace] = len(sums)
+				sums = append(sums, info)
 			}
 		}
-		return true
+		return isComplete
 	})
-	slices.SortFunc(r.Keyspaces, func(a, b command.KeyspaceInfo) int {
-		return a.Keyspace.Compare(b.Keyspace)
-	})
+	slices.SortFunc(sums, command.CompareLargestFirst)
+	sums = sums[:max(0, min(len(sums), c.Limit))]
+	slices.SortFunc(sums, func(a, b command.KeyspaceInfo) int { return a.Keyspace.Compare(b.Keyspace) })
+	c.Response.Keyspaces = sums
 	return command.Result{}
+}
+
+// findLargestBuckets returns the shard's largest buckets that match c, and overwrites buffer to do so. The
+// list is incomplete if the command was canceled.
+func (w *walker) findLargestBuckets(c *command.ListKeyspaces, buffer []command.KeyspaceInfo) (largest []command.KeyspaceInfo, isComplete bool) {
+	largest = buffer[:0]
+	for name, b := range w.buckets {
+		if !c.OnlyDatabases || isDatabase(name) {
+			info := command.KeyspaceInfo{Keyspace: b.name, Values: len(b.values), Expiring: len(b.deadlines), Bytes: b.bytes}
+			if i, _ := slices.BinarySearchFunc(largest, info, command.CompareLargestFirst); i < c.Limit {
+				largest = slices.Insert(largest, i, info)
+				largest = largest[:min(len(largest), c.Limit)]
+			}
+		}
+		if !w.advance() {
+			return largest, false
+		}
+	}
+	return largest, true
+}
+
+func isDatabase(bucket string) bool {
+	_, isNumber := ParseInt(bytesOf(bucket))
+	return isNumber || bucket == ""
 }
 
 func (s *Store) countKeys(c *command.CountKeys) command.Result {

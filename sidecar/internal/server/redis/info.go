@@ -11,7 +11,6 @@ import (
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 	"github.com/coatcheck/coatcheck/sidecar/internal/status"
-	"github.com/coatcheck/coatcheck/sidecar/internal/store"
 )
 
 // redisVersion is the version of Redis whose commands and messages this package follows.
@@ -82,22 +81,20 @@ func (c *conn) stats() (command.Stats, errorReply) {
 	return cmd.Response, errReply
 }
 
-// maxKeyspaces limits the number of buckets that INFO inspects.
+// maxKeyspaces limits the number of databases that INFO lists.
 const maxKeyspaces = 10_000
 
 // keyspaceInfo returns the number of values in each of the tenant's databases.
 func (c *conn) keyspaceInfo() (lines []any, errReply errorReply) {
 	cmd := &command.ListKeyspaces{
-		Header: command.Header{
-			Keyspace: command.Keyspace{Tenant: c.Tenant.Name},
-		}, Limit: maxKeyspaces,
+		Header:        command.Header{Keyspace: command.Keyspace{Tenant: c.Tenant.Name}},
+		Limit:         maxKeyspaces,
+		OnlyDatabases: true,
 	}
 	_, errReply = c.do(cmd)
 	for _, s := range cmd.Response.Keyspaces {
 		name := cmp.Or(s.Keyspace.Bucket, "0")
-		if _, numbered := store.ParseInt([]byte(name)); numbered && s.Values > 0 {
-			lines = append(lines, "db"+name, fmt.Sprintf("keys=%d,expires=%d,avg_ttl=0", s.Values, s.Expiring))
-		}
+		lines = append(lines, "db"+name, fmt.Sprintf("keys=%d,expires=%d,avg_ttl=0", s.Values, s.Expiring))
 	}
 	return lines, errReply
 }

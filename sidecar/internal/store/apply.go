@@ -192,6 +192,7 @@ func (s *Store) prepare(c command.Command) {
 	switch c := c.(type) {
 	case *command.Set:
 		c.Compressed = s.limits.Compression.Compress(c.Value)
+		c.Cloned = nil
 	case *command.Batch:
 		s.prepareBatch(c)
 	}

@@ -119,7 +119,12 @@ func (sh *shard) assertEvictionIndexes(t testing.TB) {
 		}
 	}
 	var evictableCount int64
-	for _, b := range sh.buckets {
+	for _, b := range sh.bucketList {
+		for i := range b.evictableCount {
+			if index, offset := sh.bucketWeights.locate(int(evictableCount) + i); index != b.listIndex || offset != i {
+				t.Fatalf("value %d of bucket %d is sampled as value %d of bucket %d", i, b.listIndex, offset, index)
+			}
+		}
 		evictableCount += int64(b.evictableCount)
 		overheadClass := command.EvictableValues
 		for i, v := range b.valueList {

@@ -1,7 +1,6 @@
 package store
 
 import (
-	"iter"
 	"sync/atomic"
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
@@ -74,11 +73,9 @@ func (sh *shard) moveToClass(v *value, class command.MemoryClass) {
 	b := v.bucket
 	boundary := b.evictableCount
 	if class == command.EvictableValues {
-		b.evictableCount++
-		sh.evictableCount().Add(1)
+		sh.addEvictable(b, 1)
 	} else {
-		b.evictableCount--
-		sh.evictableCount().Add(-1)
+		sh.addEvictable(b, -1)
 		boundary--
 	}
 	other := b.valueList[boundary]
@@ -86,14 +83,18 @@ func (sh *shard) moveToClass(v *value, class command.MemoryClass) {
 	other.listIndex, v.listIndex = v.listIndex, other.listIndex
 }
 
+// addEvictable changes the number of a bucket's evictable values.
+func (sh *shard) addEvictable(b *bucket, delta int) {
+	b.evictableCount += delta
+	sh.bucketWeights.add(b.listIndex, delta)
+	sh.evictableCount().Add(int64(delta))
+}
+
 func (sh *shard) evictableCount() *atomic.Int64 { return &sh.tenant.evictableCounts[sh.number] }
 
 // LRU is approximated by sampling, as in Redis.
 const (
-	lruSamplesPerBucket = 5
-	lruSampleBuckets    = 8
-	// minSampledValues is how many values, of several shards, compete for each eviction. Writes reach the
-	// shards at random, so taking from each in turn would leave some with only the values that are in use.
+	// minSampledValues is how many values compete for each eviction.
 	minSampledValues = 15
 	// maxSampledValues is how many values must all be recent before a session is evicted instead.
 	maxSampledValues = 80
@@ -124,61 +125,55 @@ func (e *evictor) evictValue(t *tenant, unusedAfter int64) bool {
 
 // findOldValue samples the tenant's values, and selects the oldest that has not been used after the
 // given time.
-func (e *evictor) findOldValue(t *tenant, unusedAfter int64) (oldest valueCandidate) {
-	var sampled int64
-	for sh := range e.drawShards(t) {
-		candidate := sh.sampleValue()
-		if candidate.shard == nil {
-			continue
+func (e *evictor) findOldValue(t *tenant, unusedAfter int64) valueCandidate {
+	if oldest := e.sampleValues(t, minSampledValues, unusedAfter); oldest.shard != nil {
+		return oldest
+	}
+	return e.sampleValues(t, maxSampledValues-minSampledValues, unusedAfter)
+}
+
+// sampleValues is like findOldValue, for one sample of the given size.
+//
+// Every value that may be evicted is equally likely to be drawn. Applications decide which values
+// share a bucket or a shard, and those tend to be of the same age, so the sample is stratified: the
+// values are ranked by shard and bucket, and one is drawn from each equal range of ranks.
+func (e *evictor) sampleValues(t *tenant, size uint64, unusedAfter int64) (oldest valueCandidate) {
+	var firstRanks [command.Shards + 1]uint64
+	var total uint64
+	for i := range command.Shards {
+		if e.store.mayEvict(i, e.header) {
+			total += uint64(t.evictableCounts[i].Load())
 		}
-		sampled += min(lruSamplesPerBucket, sh.evictableCount().Load())
-		isOldest := oldest.shard == nil || candidate.recency.isBefore(oldest.recency)
-		if isOldest && candidate.recency.lastUse <= unusedAfter {
+		firstRanks[i+1] = total
+	}
+	size = min(size, total)
+	lastDraw := t.valueDraws.Add(size)
+	shardNumber := 0
+	for stratum := range size {
+		rank := (stratum*total + splitMix64(lastDraw-stratum)%total) / size
+		for rank >= firstRanks[shardNumber+1] {
+			shardNumber++
+		}
+		candidate := t.shards[shardNumber].findEvictable(int(rank - firstRanks[shardNumber]))
+		isEligible := candidate.shard != nil && candidate.recency.lastUse <= unusedAfter
+		if isEligible && (oldest.shard == nil || candidate.recency.isBefore(oldest.recency)) {
 			oldest = candidate
-		}
-		hasVictim := oldest.shard != nil && sampled >= minSampledValues
-		if hasVictim || sampled >= maxSampledValues {
-			break
 		}
 	}
 	return oldest
 }
 
-// drawShards yields the shards from which the tenant's values may be evicted, in a pseudorandom order.
-// Each is weighted by its number of values, because clients can choose keys that fill a single shard.
-func (e *evictor) drawShards(t *tenant) iter.Seq[*shard] {
-	return func(yield func(*shard) bool) {
-		var weights [command.Shards]uint64
-		var total uint64
-		for i := range weights {
-			if e.store.mayEvict(i, e.header) {
-				weights[i] = uint64(t.evictableCounts[i].Load())
-				total += weights[i]
-			}
-		}
-		for total > 0 {
-			random := splitMix64(t.shardDraws.Add(1))
-			drawn := 0
-			for offset := random % total; offset >= weights[drawn]; drawn++ {
-				offset -= weights[drawn]
-			}
-			if !yield(&t.shards[drawn]) {
-				return
-			}
-			total -= weights[drawn]
-			weights[drawn] = 0
-		}
-	}
-}
-
-// sampleValue returns the shard's candidate for eviction, if it has one.
-func (sh *shard) sampleValue() valueCandidate {
+// findEvictable returns the shard's evictable value of the given rank. If concurrent commands have
+// left fewer values, it returns the last one, if any.
+func (sh *shard) findEvictable(rank int) valueCandidate {
 	sh.mu.Lock()
 	defer sh.mu.Unlock()
-	if sh.classBytes[command.EvictableValues] == 0 {
+	count := int(sh.evictableCount().Load())
+	if count == 0 {
 		return valueCandidate{}
 	}
-	v := sh.sampleLRU()
+	index, offset := sh.bucketWeights.locate(min(rank, count-1))
+	v := sh.bucketList[index].valueList[offset]
 	return valueCandidate{shard: sh, value: v, recency: v.recency()}
 }
 
@@ -196,26 +191,6 @@ func (sh *shard) evictValue(victim valueCandidate, requester *command.Header) (f
 	freed = v.cost
 	sh.deleteValue(v, requester.Now)
 	return freed
-}
-
-// sampleLRU returns the least recently used of a sample of the evictable values. The shard must
-// have one.
-func (sh *shard) sampleLRU() (oldest *value) {
-	first, sampledBuckets := sh.randomIndex(len(sh.bucketList)), 0
-	for i := 0; i < len(sh.bucketList) && sampledBuckets < lruSampleBuckets; i++ {
-		b := sh.bucketList[(first+i)%len(sh.bucketList)]
-		if b.evictableCount == 0 {
-			continue
-		}
-		sampledBuckets++
-		for range min(lruSamplesPerBucket, b.evictableCount) {
-			v := b.valueList[sh.randomIndex(b.evictableCount)]
-			if oldest == nil || v.recency().isBefore(oldest.recency()) {
-				oldest = v
-			}
-		}
-	}
-	return oldest
 }
 
 // recordAccess notes a read or a write at a time in Unix milliseconds.
@@ -247,12 +222,6 @@ func (r recency) isBefore(other recency) bool {
 		return r.lastPossibleUse < other.lastPossibleUse
 	}
 	return r.revision < other.revision
-}
-
-// randomIndex returns a pseudorandom number in [0, n).
-func (sh *shard) randomIndex(n int) int {
-	sh.randomState++
-	return int(splitMix64(sh.randomState) % uint64(n))
 }
 
 // splitMix64 returns the nth output of the SplitMix64 generator (Steele, Lea and Flood, 2014). Its only

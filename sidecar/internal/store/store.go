@@ -41,6 +41,7 @@ type shard struct {
 	mu              sync.Mutex // guards the fields below
 	buckets         map[string]*bucket
 	bucketList      []*bucket    // for eviction sampling
+	bucketWeights   fenwickTree  // the evictableCount of each bucket in bucketList
 	bucketDeadlines deadlineHeap // buckets, by earliest value expiry
 	keyspaces       map[string]*keyspace
 	deadlines       deadlineHeap // sessions and named locks
@@ -69,8 +70,6 @@ type shard struct {
 	removalRevisions [removalSlots]uint64
 
 	watches watchTable
-
-	randomState uint64 // see randomIndex
 
 	pendingBatch *[]byte  // non-nil during recordAtomically
 	pendingKeys  [][]byte // those that pendingBatch changes; see Store.OnKeyChange

@@ -25,8 +25,8 @@ type tenant struct {
 	oldestUse [command.SessionClassCount][command.Shards]atomic.Int64
 	// evictableCounts holds the number of evictable values in each shard, for the same reason.
 	evictableCounts [command.Shards]atomic.Int64
-	// shardDraws is the state of the generator that selects shards for eviction.
-	shardDraws atomic.Uint64
+	// valueDraws is the state of the generator that samples values for eviction.
+	valueDraws atomic.Uint64
 }
 
 // tenantSet is immutable. Adding a tenant replaces the set, so lookups need no mutex.
@@ -73,7 +73,6 @@ func (s *Store) newTenant(name string) *tenant {
 		sh.store = s
 		sh.tenant = t
 		sh.number = i
-		sh.randomState = uint64(i) + 1
 	}
 	return t
 }

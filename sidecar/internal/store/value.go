@@ -47,6 +47,7 @@ func (sh *shard) ensureBucket(c *command.Header) *bucket {
 		sh.chargeClass(command.EvictableValues, b.bytes)
 		sh.buckets[c.Keyspace.Bucket] = b
 		sh.bucketList = append(sh.bucketList, b)
+		sh.bucketWeights = sh.bucketWeights.appendZero()
 	}
 	return b
 }
@@ -55,12 +56,15 @@ func (sh *shard) dropBucket(b *bucket) {
 	evictable, unevictable := b.charges()
 	sh.chargeClass(command.EvictableValues, -evictable)
 	sh.chargeClass(command.UnevictableValues, -unevictable)
-	sh.evictableCount().Add(-int64(b.evictableCount))
+	sh.addEvictable(b, -b.evictableCount)
 	sh.bucketDeadlines.schedule(b, 0)
 	delete(sh.buckets, b.name.Bucket)
 	sh.bucketList = swapRemove(sh.bucketList, b.listIndex)
+	sh.bucketWeights = shrinkSlice(sh.bucketWeights[:len(sh.bucketList)])
 	if b.listIndex < len(sh.bucketList) {
-		sh.bucketList[b.listIndex].listIndex = b.listIndex
+		moved := sh.bucketList[b.listIndex]
+		moved.listIndex = b.listIndex
+		sh.bucketWeights.add(moved.listIndex, moved.evictableCount)
 	}
 	if sh.claimRebuild(&sh.bucketsPeak, len(sh.buckets)) {
 		sh.buckets = rebuildMap(sh.buckets)
@@ -94,13 +98,15 @@ type value struct {
 	data            []byte  // string contents, excluding tail
 	tail            *[]byte // bytes appended since the last set, or nil
 	hash            *fields // nil for a string
-	revision        uint64  // reported to clients as the version
 	cost            int64   // estimated memory, as charged
 	uncompressedLen uint32  // 0 if data is not compressed
 	listIndex       int32   // index into bucket.valueList
-	lastAccess      uint32  // Unix seconds
-	cachedSeconds   uint8   // for how long after lastAccess a near cache may serve it
-	isCacheEntry    bool    // see command.Set.Evictable
+
+	// Eviction samples the following fields, so they share a cache line.
+	revision      uint64 // reported to clients as the version
+	lastAccess    uint32 // Unix seconds
+	cachedSeconds uint8  // for how long after lastAccess a near cache may serve it
+	isCacheEntry  bool   // see command.Set.Evictable
 }
 
 // length returns the uncompressed length of a string.
@@ -343,7 +349,10 @@ func (sh *shard) set(v *value, c *command.Set) command.Result {
 		expiresAt: deadlineOf(c.Expiry, c.Now), isCacheEntry: c.Evictable,
 	}
 	if w.data == nil {
-		w.data = slices.Clone(c.Value)
+		if c.Cloned == nil {
+			c.Cloned = slices.Clone(c.Value)
+		}
+		w.data = c.Cloned
 		w.uncompressedLen = 0
 	}
 	if c.KeepTTL {
@@ -758,6 +767,7 @@ func (sh *shard) dropValues(revision uint64) {
 		sh.markFlushed(sh.valueCount, revision)
 		sh.buckets = nil
 		sh.bucketList = nil
+		sh.bucketWeights = nil
 		sh.bucketDeadlines = nil
 	}
 }

@@ -141,3 +141,13 @@ func (s *Store) Limit() int64 { return s.limits.Total }
 
 // Size returns the estimated memory of all entries in bytes.
 func (s *Store) Size() int64 { return s.total.entryBytes() }
+
+// ShardSize returns the estimated memory of the entries in one shard of every tenant.
+func (s *Store) ShardSize(shard int) (bytes int64) {
+	locked, unlock := s.lockShardOfAllTenants(shard)
+	defer unlock()
+	for _, sh := range locked {
+		bytes += sh.bytes
+	}
+	return bytes
+}

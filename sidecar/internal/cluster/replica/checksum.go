@@ -51,18 +51,24 @@ type Verification struct {
 // checksumTimeoutTicks is how long the leader waits for the checksums of a shard.
 const checksumTimeoutTicks = 20
 
+// checksumBudget limits the bytes that a leader hashes per tick, because checksums block the event
+// loop. The last shard may exceed it. A follower hashes at most as much for each of its leaders.
+const checksumBudget = 1 << 20
+
 // verifyRound is the leader's state while it compares a group's shards, at most one per tick.
 type verifyRound struct {
 	result      Verification
 	token       uint64          // see Verify; 0 in a periodic round
+	seq         uint64          // orders the rounds of this server; see mustQueue
+	tickBytes   int64           // size of the largest shard
 	request     checksumRequest // of the current shard
 	requestTick int
 	checksums   map[uint64]uint64 // by replica
 }
 
 // Verify starts to compare the replicas of the groups that this server leads, and to repair those in
-// the minority. That takes about a second. It returns the results that are available so far, so call
-// it repeatedly with the same nonzero token.
+// the minority. It returns the results that are available so far, so call it repeatedly
+// with the same nonzero token.
 func (e *Engine) Verify(token uint64) (results []Verification) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -76,11 +82,30 @@ func (e *Engine) Verify(token uint64) (results []Verification) {
 	return results
 }
 
-// startRound starts a round unless one is running.
+// startRound starts a round unless one is running or queued.
 func (g *group) startRound(token uint64) {
-	if g.verifying == nil {
-		g.verifying = &verifyRound{token: token, result: Verification{Group: g.index, Verdict: VerdictEqual}}
+	if g.verifying != nil {
+		return
 	}
+	e := g.engine
+	e.lastRoundSeq++
+	round := &verifyRound{token: token, seq: e.lastRoundSeq, result: Verification{Group: g.index, Verdict: VerdictEqual}}
+	for shard := range shardsPerGroup {
+		round.tickBytes = max(round.tickBytes, e.cfg.Store.ShardSize(g.storeShard(shard)))
+	}
+	g.verifying = round
+}
+
+// mustQueue reports whether earlier rounds use up the checksumBudget. Large groups are thus compared
+// one at a time in FIFO order, and small ones concurrently.
+func (e *Engine) mustQueue(round *verifyRound) bool {
+	var bytesAhead int64
+	for i := range e.groups {
+		if other := e.groups[i].verifying; other != nil && other.seq < round.seq {
+			bytesAhead += other.tickBytes
+		}
+	}
+	return bytesAhead >= checksumBudget>>e.cfg.failpoints.sizeShift
 }
 
 // tickVerification starts and advances rounds on the leader. It may remove the local replica.
@@ -94,6 +119,7 @@ func (g *group) tickVerification() {
 	}
 	switch round := g.verifying; {
 	case round == nil:
+	case e.mustQueue(round):
 	case round.checksums == nil:
 		g.requestChecksums(round, 0)
 	case g.awaitsChecksums(round):
@@ -112,18 +138,26 @@ func (g *group) tickVerification() {
 func (g *group) requestChecksums(round *verifyRound, shard int) {
 	e := g.engine
 	round.request = checksumRequest{ID: e.cfg.Random.Uint64(), Shard: shard, Version: store.ChecksumVersion}
+	round.request.Excluded = slices.DeleteFunc(slices.Clone(g.log.conf.GetVoters()), g.isResponsive)
 	round.requestTick = e.ticks
-	e.cfg.Store.Checksum(g.storeShard(shard), func(checksum uint64) {
+	g.computeChecksum(shard, func(checksum uint64) {
 		round.checksums = map[uint64]uint64{g.replicaID: checksum}
 		g.pending.addChange(&replicapb.Change{ChecksumRequest: appendMessage(nil, &round.request)})
 	})
+}
+
+func (g *group) computeChecksum(shard int, report func(checksum uint64)) {
+	if onChecksum := g.engine.cfg.failpoints.onChecksum; onChecksum != nil {
+		onChecksum()
+	}
+	g.engine.cfg.Store.Checksum(g.storeShard(shard), report)
 }
 
 func (g *group) awaitsChecksums(round *verifyRound) bool {
 	return g.engine.ticks-round.requestTick < checksumTimeoutTicks &&
 		slices.ContainsFunc(g.log.conf.GetVoters(), func(id uint64) bool {
 			_, reported := round.checksums[id]
-			return !reported && g.isResponsive(id)
+			return !reported && g.isResponsive(id) && !slices.Contains(round.request.Excluded, id)
 		})
 }
 
@@ -137,8 +171,11 @@ func (g *group) applyChecksumRequest(index uint64, encoded []byte) error {
 	if request.Version != store.ChecksumVersion || !g.isExactAt(index-1) || g.leader == 0 || g.leader == g.replicaID {
 		return nil
 	}
+	if slices.Contains(request.Excluded, g.replicaID) {
+		return nil
+	}
 	report := checksumReport{ID: request.ID, ReplicaID: g.replicaID}
-	g.engine.cfg.Store.Checksum(g.storeShard(request.Shard), func(checksum uint64) { report.Checksum = checksum })
+	g.computeChecksum(request.Shard, func(checksum uint64) { report.Checksum = checksum })
 	g.engine.enqueue(membership.ServerOf(g.leader), &item{Group: g.index, Checksum: &report})
 	return nil
 }

@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"fmt"
 	"reflect"
 	"strings"
 	"testing"
@@ -101,6 +102,74 @@ func TestVerify_RunsPeriodically(t *testing.T) {
 	}
 }
 
+// verifyAllGroups models "coatcheck cluster verify", and returns the number of ticks that it took.
+func (sim *simulation) verifyAllGroups(want Verdict) (ticks int) {
+	sim.t.Helper()
+	token := sim.random.Uint64()
+	for finished := make(map[int]bool); len(finished) < Groups; ticks++ {
+		if ticks == 600 {
+			sim.t.Fatalf("only %d groups were verified:\n%s", len(finished), sim.logTail())
+		}
+		sim.advance(Tick.Milliseconds())
+		for _, node := range sim.nodes {
+			if node.engine == nil {
+				continue
+			}
+			for _, result := range node.engine.Verify(token) {
+				if result.Verdict != want {
+					sim.t.Fatalf("verification = %+v, want %v", result, want)
+				}
+				finished[result.Group] = true
+			}
+		}
+	}
+	return ticks
+}
+
+// fillShards stores a value of the given size in every shard.
+func (sim *simulation) fillShards(size int) {
+	filled := make(map[int]bool)
+	for i := 0; len(filled) < command.Shards; i++ {
+		key := fmt.Append(nil, "filler", i)
+		if shard := command.ShardOfKey(key); !filled[shard] {
+			filled[shard] = true
+			sim.mustExecute(sim.nodes[0], setnx(key, size))
+		}
+	}
+}
+
+func TestVerify_BoundsChecksumsPerTick(t *testing.T) {
+	const sizeShift = 10
+	// The shortest interval starts rounds faster than they finish, which must not starve any group.
+	for name, interval := range map[string]time.Duration{"operator": 0, "operator and periodic": time.Second} {
+		t.Run(name, func(t *testing.T) {
+			sim := newPopulatedSimulation(t, 1, 3, func(sim *simulation) { sim.failpoints.sizeShift = sizeShift })
+			sim.fillShards(checksumBudget >> sizeShift)
+			peak := 0
+			for _, node := range sim.nodes {
+				byTick := make(map[int]int)
+				node.engine.cfg.failpoints.onChecksum = func() {
+					byTick[node.engine.ticks]++
+					peak = max(peak, byTick[node.engine.ticks])
+				}
+			}
+			sim.setVerifyInterval(interval)
+			sim.advance(2000)
+			sim.verifyAllGroups(VerdictEqual)
+			if peak != len(sim.nodes) {
+				t.Errorf("a server hashed up to %d shards per tick, want one for each of the %d leaders", peak, len(sim.nodes))
+			}
+		})
+	}
+}
+
+func TestVerify_ComparesSmallGroupsConcurrently(t *testing.T) {
+	sim := newPopulatedSimulation(t, 1, 3)
+	if ticks := sim.verifyAllGroups(VerdictEqual); ticks > 3*shardsPerGroup {
+		t.Errorf("the verification took %d ticks, want at most %d", ticks, 3*shardsPerGroup)
+	}
+}
+
 // The leader has the only complete log, so the group would wait for an operator if it diverged.
 func TestVerify_LeaderSurvivesLossOfQuorum(t *testing.T) {
 	sim := newSimulation(t, 1, 3, func(sim *simulation) { sim.failpoints.compactEagerly = true })
@@ -122,4 +191,21 @@ func TestVerify_LeaderSurvivesLossOfQuorum(t *testing.T) {
 	if sim.mustExecute(lagging, setnx(key, 1)).Applied {
 		t.Error("the key was lost")
 	}
+}
+
+func TestVerify_ReturningFollowerSkipsMissedRequests(t *testing.T) {
+	sim := newPopulatedSimulation(t, 1, 3)
+	follower := sim.nodes[2]
+	follower.kill()
+	sim.advance(5000)
+	sim.verifyAllGroups(VerdictIncomplete)
+	follower.start()
+	hashed := 0
+	follower.engine.cfg.failpoints.onChecksum = func() { hashed++ }
+	sim.awaitConvergence()
+	sim.assertReplicasEqual()
+	if hashed > 0 {
+		t.Errorf("the follower hashed %d shards while it caught up, want none", hashed)
+	}
+	sim.verifyAllGroups(VerdictEqual)
 }

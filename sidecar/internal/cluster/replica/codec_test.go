@@ -46,7 +46,7 @@ func sampleMessages() map[string]any {
 			TransferID: 1, Shard: 2, Offset: 3, ShardSize: 4, Data: []byte("data"),
 		}},
 		"snapshot_metadata": &metadata,
-		"checksum_request":  &checksumRequest{ID: 1, Shard: 2, Version: 3},
+		"checksum_request":  &checksumRequest{ID: 1, Shard: 2, Version: 3, Excluded: []uint64{4}},
 		"checksum_report":   &item{Checksum: &checksumReport{ID: 1, ReplicaID: 2, Checksum: 3}},
 		"rebuild":           &item{Rebuild: &rebuildRequest{Term: 1, ReplicaID: 2}},
 		"ping":              &item{Ping: &ping{SentAt: 1}},

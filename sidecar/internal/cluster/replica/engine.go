@@ -102,9 +102,11 @@ type failpoints struct {
 	voteWithReadLeases     bool // vote after stepping down, before read leases expire
 
 	// The following are safe; they only make rare paths common.
-	sizeShift      int    // divide the sizes of packets and snapshot chunks by this power of two
+	sizeShift      int    // divide the sizes of packets and snapshot chunks, and checksumBudget, by this power of two
 	compactEagerly bool   // force lagging followers to install a snapshot
 	stall          func() // called before and after the store applies a command
+
+	onChecksum func() // lets tests count the shards that are hashed
 }
 
 // Engine runs this server's replicas of all groups. It is safe for concurrent use.
@@ -130,6 +132,8 @@ type Engine struct {
 	runQueue  []*group                 // see scheduleGroup
 	ticks     int
 	started   bool // see Start
+
+	lastRoundSeq uint64 // see verifyRound
 
 	members     membership.Membership
 	placement   membership.Placement // of members

@@ -136,6 +136,9 @@ type checksumRequest struct {
 	ID      uint64 `cbor:"1,keyasint,omitempty"`
 	Shard   int    `cbor:"2,keyasint,omitempty"` // within the group
 	Version int    `cbor:"3,keyasint,omitempty"` // see store.ChecksumVersion
+	// Excluded lists the voters that were unresponsive. One that returns would otherwise hash all the
+	// shards that it has missed in a single event, for a leader that no longer waits.
+	Excluded []uint64 `cbor:"4,keyasint,omitempty"`
 }
 
 // checksumReport is the response to a checksumRequest.

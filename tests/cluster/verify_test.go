@@ -1,13 +1,17 @@
 package cluster
 
 import (
+	"bufio"
 	"bytes"
 	"encoding/binary"
 	"fmt"
 	"maps"
 	"os"
+	"os/exec"
+	"regexp"
 	"slices"
 	"strings"
+	"syscall"
 	"testing"
 
 	"github.com/coatcheck/coatcheck/tests/internal/harness"
@@ -63,6 +67,25 @@ func TestVerify_RepairsPeriodically(t *testing.T) {
 		n.Env = []string{"COATCHECK_CLUSTER_VERIFY_INTERVAL=2s"}
 	}})
 	cl.checkRepairs(func(*node) {})
+}
+
+func TestVerify_ShowsProgressOnTerminal(t *testing.T) {
+	check.Slow(t)
+	t.Parallel()
+	screen, path := harness.OpenPTY(t)
+	tty, err := os.OpenFile(path, os.O_RDWR|syscall.O_NOCTTY, 0)
+	harness.Must(t, err)
+	defer tty.Close()
+	cl := startCluster(t, config{})
+	cmd := exec.Command(harness.Binary, "cluster", "verify", "--socket", cl.servers[0].Socket())
+	cmd.Stdout = tty
+	cmd.Stderr = tty
+	runErr := cmd.Run()
+	line, err := bufio.NewReader(screen).ReadString('\n')
+	harness.Must(t, err)
+	if !regexp.MustCompile(`^(\rcompared \d+ of 32 groups\x1b\[K)+\r\x1b\[K`).MatchString(line) {
+		t.Errorf("output = %q (%v), want progress that is erased before the result", line, runErr)
+	}
 }
 
 // checkRepairs corrupts a follower and then a leader, and calls detect after each. The repair must

@@ -5,15 +5,11 @@ import (
 	"errors"
 	"fmt"
 	"strings"
-	"time"
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/membership"
 	"github.com/coatcheck/coatcheck/sidecar/internal/server/native"
 	"github.com/coatcheck/coatcheck/sidecar/internal/wire"
 )
-
-// verifyTimeout bounds a comparison of all replicas.
-const verifyTimeout = time.Minute
 
 var _ native.Cluster = (*clusterNode)(nil)
 
@@ -74,8 +70,6 @@ func (n *clusterNode) AcceptDataLoss(ctx context.Context) (resumed int, err erro
 
 // Verify implements native.Cluster.
 func (n *clusterNode) Verify(ctx context.Context) wire.Pairs {
-	ctx, cancel := context.WithTimeout(ctx, verifyTimeout)
-	defer cancel()
 	var rows []wire.Pairs
 	for _, v := range n.Node.Verify(ctx) {
 		rows = append(rows, wire.Pairs{

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -10,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/replica"
+	"github.com/coatcheck/coatcheck/sidecar/internal/wire"
 )
 
 func newClusterSafeToStop() *cobra.Command {
@@ -58,9 +60,6 @@ The check reserves nothing, so stop one server at a time.`,
 	return cmd
 }
 
-// verifyTimeout must exceed the daemon's own timeout for a verification.
-const verifyTimeout = 90 * time.Second
-
 func newClusterVerify() *cobra.Command {
 	var r remote
 	cmd := &cobra.Command{
@@ -73,11 +72,14 @@ do this every cluster.verify_interval. Groups with a finding are listed:
   unresolved  the replicas differ, and no majority agrees
   incomplete  the group has no leader, or the listed servers did not respond
 
+Large groups take turns. The command gives up if none finishes for a minute, or
+if the daemon does not respond within --timeout.
+
 Exits with 0 if all replicas are equal, and with 3 otherwise.`,
 		Example: "  coatcheck cluster verify",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			result, err := r.request(cmd.Context(), "cluster.verify", nil)
+			result, err := r.verifyReplicas(cmd.Context(), cmd.ErrOrStderr())
 			if err != nil {
 				return err
 			}
@@ -96,9 +98,46 @@ Exits with 0 if all replicas are equal, and with 3 otherwise.`,
 		},
 	}
 	r.addFlags(cmd.Flags())
-	cmd.Flags().Lookup("timeout").DefValue = verifyTimeout.String()
-	r.timeout = verifyTimeout
 	return cmd
+}
+
+// verifyProgressInterval separates the requests for the progress of a verification.
+const verifyProgressInterval = 250 * time.Millisecond
+
+// verifyReplicas returns the result of a verification, and shows its progress if w is a terminal. The
+// duration depends on the size of the store, so the timeout applies to the requests for progress.
+func (r *remote) verifyReplicas(ctx context.Context, w io.Writer) (any, error) {
+	c, err := r.dial(ctx)
+	if err != nil {
+		return nil, err
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	var result any
+	done := make(chan error, 1)
+	go func() {
+		defer c.Close()
+		var callErr error
+		result, callErr = c.Call(ctx, "cluster.verify", nil)
+		done <- wrapCallError(callErr)
+	}()
+	if !isTerminal(w) {
+		w = io.Discard
+	}
+	defer fmt.Fprint(w, "\r\x1b[K")
+	for {
+		select {
+		case err := <-done:
+			return result, err
+		case <-time.After(verifyProgressInterval):
+		}
+		response, err := r.request(ctx, "cluster.verify", wire.Pairs{pair("progress", true)})
+		if err != nil {
+			return nil, err
+		}
+		progress, _ := response.(map[string]any)
+		fmt.Fprintf(w, "\rcompared %d of %d groups\x1b[K", progress["finished"], replica.Groups)
+	}
 }
 
 func printFindings(w io.Writer, findings []row, groups int) error {

@@ -87,31 +87,54 @@ func (n *Node) ChangeMembership(ctx context.Context, change membership.Change) e
 	}
 }
 
+// verifyStallTimeout is how long Verify waits for the next group to finish.
+const verifyStallTimeout = time.Minute
+
 // Verify compares the replicas of every group, and repairs those in the minority. It returns one
-// result per group. Groups without a leader, and those unfinished when ctx is done, are incomplete.
+// result per group. Groups without a leader are incomplete, as are those unfinished when ctx is done
+// or the verification stalls.
 func (n *Node) Verify(ctx context.Context) []replica.Verification {
 	request := adminRequest{Verify: rand.Uint64() | 1}
+	return n.collectVerifications(ctx, n.routes.IsAvailable, func(ctx context.Context) (results []replica.Verification) {
+		for _, server := range n.reachableServers() {
+			if response, err := n.callServer(ctx, server, request); err == nil { // otherwise its groups stay pending
+				results = append(results, response.Verifications...)
+			}
+		}
+		return results
+	})
+}
+
+// VerifyProgress returns how many groups have finished in the call of Verify that advanced last.
+func (n *Node) VerifyProgress() int { return int(n.verifiedGroups.Load()) }
+
+// collectVerifications polls until every available group has a result.
+func (n *Node) collectVerifications(
+	ctx context.Context, isAvailable func(group int) bool, poll func(context.Context) []replica.Verification,
+) []replica.Verification {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	stallTimer := time.AfterFunc(verifyStallTimeout, cancel)
+	defer stallTimer.Stop()
+	n.verifiedGroups.Store(0)
 	results := make([]replica.Verification, membership.Groups)
 	finished := make(map[int]bool)
 	for group := range results {
 		results[group] = replica.Verification{Group: group, Verdict: replica.VerdictIncomplete}
 	}
-	isPending := func(v replica.Verification) bool { return !finished[v.Group] && n.routes.IsAvailable(v.Group) }
+	isPending := func(v replica.Verification) bool { return !finished[v.Group] && isAvailable(v.Group) }
 	for slices.ContainsFunc(results, isPending) && waitForNextPoll(ctx) {
-		for _, server := range n.reachableServers() {
-			response, err := n.callServer(ctx, server, request)
-			if err != nil {
-				continue // its groups stay pending
-			}
-			for _, v := range response.Verifications {
-				if v.Group < 0 || v.Group >= len(results) {
-					continue
-				}
-				// A new leader repeats the comparison after a repair, which must not hide the finding.
-				if !finished[v.Group] || v.Verdict > results[v.Group].Verdict {
-					results[v.Group] = v
-				}
+		for _, v := range poll(ctx) {
+			switch {
+			case v.Group < 0 || v.Group >= len(results):
+			case !finished[v.Group]:
+				results[v.Group] = v
 				finished[v.Group] = true
+				n.verifiedGroups.Store(int64(len(finished)))
+				stallTimer.Reset(verifyStallTimeout)
+			case v.Verdict > results[v.Group].Verdict:
+				// A new leader repeats the comparison after a repair, which must not hide the finding.
+				results[v.Group] = v
 			}
 		}
 	}

@@ -1,9 +1,12 @@
 package cluster
 
 import (
+	"context"
 	"errors"
 	"math/rand/v2"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/replica"
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
@@ -19,4 +22,28 @@ func TestBootstrap_IsUnavailableUntilServerHasStarted(t *testing.T) {
 	if _, err := n.executeAdmin(adminRequest{Bootstrap: []string{"a"}}); !errors.Is(err, command.ErrUnavailable) {
 		t.Errorf("got %v, want ErrUnavailable", err)
 	}
+}
+
+func TestVerify_GivesUpOnlyWhenNoGroupFinishes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const (
+			stuckGroup   = replica.Groups - 1
+			timePerGroup = verifyStallTimeout - time.Second
+		)
+		var n Node
+		start := time.Now()
+		poll := func(context.Context) (results []replica.Verification) {
+			for group := range min(stuckGroup, int(time.Since(start)/timePerGroup)) {
+				results = append(results, replica.Verification{Group: group, Verdict: replica.VerdictEqual})
+			}
+			return results
+		}
+		results := n.collectVerifications(t.Context(), func(int) bool { return true }, poll)
+		if finished := n.VerifyProgress(); finished != stuckGroup {
+			t.Fatalf("%d groups finished, want %d", finished, stuckGroup)
+		}
+		if results[stuckGroup-1].Verdict != replica.VerdictEqual || results[stuckGroup].Verdict != replica.VerdictIncomplete {
+			t.Errorf("results = %v, want only the last to be incomplete", results)
+		}
+	})
 }

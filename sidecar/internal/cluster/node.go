@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"log/slog"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/membership"
@@ -24,6 +25,8 @@ type Node struct {
 	log      *slog.Logger
 	leases   *readlease.Holder // nil without a near cache
 	newlyLed chan struct{}     // signals that this server has become a leader
+
+	verifiedGroups atomic.Int64 // see VerifyProgress
 }
 
 // NewNode returns a node on a running transport. server is nil for an agent; NewNode fills in its

@@ -133,7 +133,7 @@ var methods = [...]MethodSpec{
 	ClusterReload:         {Name: "cluster.reload", schema: schemaOf[EmptyRequest, ClusterReloadResponse]()},
 	ClusterBootstrap:      {Name: "cluster.bootstrap", schema: schemaOf[ClusterBootstrapRequest, BoolResponse]()},
 	ClusterSetReplicas:    {Name: "cluster.set_replicas", schema: schemaOf[ClusterSetReplicasRequest, BoolResponse]()},
-	ClusterVerify:         {Name: "cluster.verify", schema: schemaOf[EmptyRequest, Pairs]()},
+	ClusterVerify:         {Name: "cluster.verify", schema: schemaOf[ClusterVerifyRequest, Pairs]()},
 	ClusterAcceptDataLoss: {Name: "cluster.accept_data_loss", schema: schemaOf[EmptyRequest, IntResponse]()},
 
 	SessionOpen:         {Name: "session.open", schema: schemaOf[SessionOpenRequest, SessionOpenResponse](), Retry: retryOf(command.OpSessionOpen), WaitParam: "wait_ms"},

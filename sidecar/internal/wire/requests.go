@@ -79,6 +79,11 @@ type ClusterSetReplicasRequest struct {
 	Replicas int64 `wire:"replicas,required"`
 }
 
+// ClusterVerifyRequest compares the replicas, or only reports the progress of a comparison.
+type ClusterVerifyRequest struct {
+	Progress bool `wire:"progress"`
+}
+
 // SessionRef identifies a session. It is also the request type of session.exists.
 type SessionRef struct {
 	ID     []byte `wire:"id"`

@@ -22,6 +22,8 @@ type Cluster interface {
 	SetReplicas(ctx context.Context, replicas int) error
 	// Verify compares the replicas of every group, and repairs those in the minority.
 	Verify(ctx context.Context) wire.Pairs
+	// VerifyProgress returns the number of groups that Verify has finished.
+	VerifyProgress() int
 	// AcceptDataLoss resumes the groups whose reachable replicas have all diverged, and returns
 	// their number.
 	AcceptDataLoss(ctx context.Context) (int, error)
@@ -65,9 +67,12 @@ func clusterSetReplicas(c *conn, req wire.ClusterSetReplicasRequest) (wire.BoolR
 	})
 }
 
-func clusterVerify(c *conn, _ wire.EmptyRequest) (wire.Pairs, error) {
+func clusterVerify(c *conn, req wire.ClusterVerifyRequest) (wire.Pairs, error) {
 	if err := c.authorizeClusterChange(); err != nil {
 		return nil, err
+	}
+	if req.Progress {
+		return wire.Pairs{{Key: "finished", Value: c.s.cfg.Cluster.VerifyProgress()}}, nil
 	}
 	return deferResponse(c, &wait{}, func(ctx context.Context) (wire.Pairs, error) { return c.s.cfg.Cluster.Verify(ctx), nil })
 }

@@ -37,7 +37,7 @@ func TestClusterChanges_RequireOperator(t *testing.T) {
 		"join":             errorOf(clusterJoin(c, wire.ClusterJoinRequest{Name: []byte("x")})),
 		"bootstrap":        errorOf(clusterBootstrap(c, wire.ClusterBootstrapRequest{})),
 		"set_replicas":     errorOf(clusterSetReplicas(c, wire.ClusterSetReplicasRequest{Replicas: 3})),
-		"verify":           errorOf(clusterVerify(c, wire.EmptyRequest{})),
+		"verify":           errorOf(clusterVerify(c, wire.ClusterVerifyRequest{})),
 		"accept_data_loss": errorOf(clusterAcceptDataLoss(c, wire.EmptyRequest{})),
 		"forget":           errorOf(clusterForget(c, wire.ClusterForgetRequest{Name: []byte("x")})),
 		"reload":           errorOf(clusterReload(c, wire.EmptyRequest{})),

@@ -94,8 +94,9 @@ const verifyStallTimeout = time.Minute
 // result per group. Groups without a leader are incomplete, as are those unfinished when ctx is done
 // or the verification stalls.
 func (n *Node) Verify(ctx context.Context) []replica.Verification {
-	request := adminRequest{Verify: rand.Uint64() | 1}
-	return n.collectVerifications(ctx, n.routes.IsAvailable, func(ctx context.Context) (results []replica.Verification) {
+	token := rand.Uint64() | 1
+	return n.collectVerifications(ctx, n.routes.IsAvailable, func(ctx context.Context, finished []int) (results []replica.Verification) {
+		request := adminRequest{Verify: token, Verified: finished}
 		for _, server := range n.reachableServers() {
 			if response, err := n.callServer(ctx, server, request); err == nil { // otherwise its groups stay pending
 				results = append(results, response.Verifications...)
@@ -110,7 +111,7 @@ func (n *Node) VerifyProgress() int { return int(n.verifiedGroups.Load()) }
 
 // collectVerifications polls until every available group has a result.
 func (n *Node) collectVerifications(
-	ctx context.Context, isAvailable func(group int) bool, poll func(context.Context) []replica.Verification,
+	ctx context.Context, isAvailable func(group int) bool, poll func(ctx context.Context, finished []int) []replica.Verification,
 ) []replica.Verification {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -118,18 +119,18 @@ func (n *Node) collectVerifications(
 	defer stallTimer.Stop()
 	n.verifiedGroups.Store(0)
 	results := make([]replica.Verification, membership.Groups)
-	finished := make(map[int]bool)
+	var finished []int
 	for group := range results {
 		results[group] = replica.Verification{Group: group, Verdict: replica.VerdictIncomplete}
 	}
-	isPending := func(v replica.Verification) bool { return !finished[v.Group] && isAvailable(v.Group) }
+	isPending := func(v replica.Verification) bool { return !slices.Contains(finished, v.Group) && isAvailable(v.Group) }
 	for slices.ContainsFunc(results, isPending) && waitForNextPoll(ctx) {
-		for _, v := range poll(ctx) {
+		for _, v := range poll(ctx, finished) {
 			switch {
 			case v.Group < 0 || v.Group >= len(results):
-			case !finished[v.Group]:
+			case !slices.Contains(finished, v.Group):
 				results[v.Group] = v
-				finished[v.Group] = true
+				finished = append(finished, v.Group)
 				n.verifiedGroups.Store(int64(len(finished)))
 				stallTimer.Reset(verifyStallTimeout)
 			case v.Verdict > results[v.Group].Verdict:
@@ -243,7 +244,7 @@ func (n *Node) executeAdmin(request adminRequest) (response adminResponse, err e
 	case request.Change != nil:
 		err = n.engine.ChangeMembership(*request.Change)
 	case request.Verify != 0:
-		response.Verifications = n.engine.Verify(request.Verify)
+		response.Verifications = n.engine.Verify(request.Verify, request.Verified)
 	case request.AcceptDataLoss:
 		response.Resumed = n.engine.AcceptDataLoss()
 	default:

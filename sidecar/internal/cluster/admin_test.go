@@ -32,7 +32,7 @@ func TestVerify_GivesUpOnlyWhenNoGroupFinishes(t *testing.T) {
 		)
 		var n Node
 		start := time.Now()
-		poll := func(context.Context) (results []replica.Verification) {
+		poll := func(context.Context, []int) (results []replica.Verification) {
 			for group := range min(stuckGroup, int(time.Since(start)/timePerGroup)) {
 				results = append(results, replica.Verification{Group: group, Verdict: replica.VerdictEqual})
 			}

@@ -73,7 +73,8 @@ type adminRequest struct {
 	Verify         uint64             `cbor:"4,keyasint,omitempty"` // see replica.Engine.Verify
 	AcceptDataLoss bool               `cbor:"5,keyasint,omitempty"`
 
-	Attempt *command.Attempt `cbor:"15,keyasint,omitempty"` // accompanies Change
+	Verified []int            `cbor:"14,keyasint,omitempty"` // accompanies Verify
+	Attempt  *command.Attempt `cbor:"15,keyasint,omitempty"` // accompanies Change
 }
 
 // adminResponse has the field that corresponds to the request, if there is one.

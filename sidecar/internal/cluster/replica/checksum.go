@@ -68,14 +68,15 @@ type verifyRound struct {
 
 // Verify starts to compare the replicas of the groups that this server leads, and to repair those in
 // the minority. It returns the results that are available so far, so call it repeatedly
-// with the same nonzero token.
-func (e *Engine) Verify(token uint64) (results []Verification) {
+// with the same nonzero token. A group retains only its last result, so the caller lists the groups that it
+// has seen finish. Concurrent callers would otherwise keep restarting them.
+func (e *Engine) Verify(token uint64, finished []int) (results []Verification) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	for _, g := range e.allGroups() {
 		if g.verified.token == token {
 			results = append(results, g.verified.result)
-		} else if g.leadership.Load() != nil {
+		} else if g.leadership.Load() != nil && !slices.Contains(finished, g.index) {
 			g.startRound(token)
 		}
 	}

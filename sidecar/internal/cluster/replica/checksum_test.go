@@ -3,6 +3,7 @@ package replica
 import (
 	"fmt"
 	"reflect"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -23,7 +24,7 @@ func (sim *simulation) verifyGroup(group int) Verification {
 	token := sim.random.Uint64()
 	leader, _ := sim.leaderOf(group)
 	for range 300 {
-		for _, result := range leader.engine.Verify(token) {
+		for _, result := range leader.engine.Verify(token, nil) {
 			if result.Group == group {
 				return result
 			}
@@ -115,7 +116,7 @@ func (sim *simulation) verifyAllGroups(want Verdict) (ticks int) {
 			if node.engine == nil {
 				continue
 			}
-			for _, result := range node.engine.Verify(token) {
+			for _, result := range node.engine.Verify(token, nil) {
 				if result.Verdict != want {
 					sim.t.Fatalf("verification = %+v, want %v", result, want)
 				}
@@ -160,6 +161,28 @@ func TestVerify_BoundsChecksumsPerTick(t *testing.T) {
 				t.Errorf("a server hashed up to %d shards per tick, want one for each of the %d leaders", peak, len(sim.nodes))
 			}
 		})
+	}
+}
+
+func TestVerify_ConcurrentCallersCompareEachGroupOnce(t *testing.T) {
+	const sizeShift, callers = 10, 3
+	sim := newPopulatedSimulation(t, 1, 1, func(sim *simulation) { sim.failpoints.sizeShift = sizeShift })
+	sim.fillShards(checksumBudget >> sizeShift)
+	engine := sim.nodes[0].engine
+	hashed := 0
+	engine.cfg.failpoints.onChecksum = func() { hashed++ }
+	var finished [callers][]int
+	for tick := range 2 * callers * command.Shards {
+		sim.advance(Tick.Milliseconds())
+		caller := tick % callers
+		for _, result := range engine.Verify(uint64(caller+1), finished[caller]) {
+			if !slices.Contains(finished[caller], result.Group) {
+				finished[caller] = append(finished[caller], result.Group)
+			}
+		}
+	}
+	if results := len(slices.Concat(finished[:]...)); results != callers*Groups || hashed != callers*command.Shards {
+		t.Errorf("%d results from %d checksums, want %d from %d", results, hashed, callers*Groups, callers*command.Shards)
 	}
 }
 

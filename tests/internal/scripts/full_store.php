@@ -3,7 +3,7 @@
 // A page of a site whose store is full. It reads the cache entries ?keys, and writes those that are
 // missing. With ?user, it counts that user's requests in the session. The cache is on the Redis server
 // at ?redis if that is given. With ?transaction, it writes the entries in one transaction to the Redis
-// server or endpoint at that address.
+// server or endpoint at that address. A key of the form GROUP/NAME is in the bucket GROUP.
 
 declare(strict_types=1);
 
@@ -16,10 +16,11 @@ if (isset($_GET['redis'])) {
     $get = $redis->get(...);
     $set = $redis->set(...);
 } else {
-    $get = static fn (string $key) => coatcheck_call('kv.get', ['key' => $key]);
+    $locate = static fn (string $key) => ['bucket' => (string) strstr($key, '/', true), 'key' => $key];
+    $get = static fn (string $key) => coatcheck_call('kv.get', $locate($key));
     $set = static fn (string $key, string $value) => coatcheck_call(
         'kv.set',
-        ['key' => $key, 'value' => $value, 'evictable' => true],
+        $locate($key) + ['value' => $value, 'evictable' => true],
     );
 }
 

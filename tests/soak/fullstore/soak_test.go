@@ -81,6 +81,15 @@ func newKeys(n int) (keys []string) {
 	return keys
 }
 
+// hotKey gives every other hot entry a group of its own, as WooCommerce does for each product. The
+// rest share a bucket with the crawler's pages.
+func hotKey(n int) string {
+	if n%2 == 0 {
+		return fmt.Sprintf("product%[1]d/hot%[1]d", n)
+	}
+	return fmt.Sprint("hot", n)
+}
+
 func (s *site) request(session string, keys []string, query ...string) (*harness.Response, error) {
 	response := s.pool.Get(session, "full_store.php", append(query, s.backend, "keys="+strings.Join(keys, ","))...)
 	if !response.Completed() || response.Warning() != "" {
@@ -135,7 +144,7 @@ func browse(t *testing.T, browser int, sites ...*site) {
 		}
 		var hotKeys []string
 		for range readsPerRequest {
-			hotKeys = append(hotKeys, fmt.Sprint("hot", mathrand.N(hotEntries)))
+			hotKeys = append(hotKeys, hotKey(mathrand.N(hotEntries)))
 		}
 		pages := newKeys(pagesPerCrawl)
 		for _, s := range sites {

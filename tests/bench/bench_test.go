@@ -26,6 +26,7 @@ var (
 	roundDuration = flag.Duration("duration", 2*time.Second, "measurement time per backend and round")
 	rounds        = flag.Int("rounds", 7, "number of rounds")
 	sessionCount  = flag.Int("sessions", 1_000_000, "number of sessions in the memory suite")
+	growthSizes   = flag.String("growth", "", "make the memory suite measure caches of these comma-separated `sizes` instead")
 )
 
 func TestMain(m *testing.M) {
@@ -47,6 +48,10 @@ func TestBench(t *testing.T) {
 	case "near-cache":
 		startEnvironment(t).runNearCacheSuite()
 	case "memory":
+		if *growthSizes != "" {
+			runGrowthSuite(t, *growthSizes)
+			return
+		}
 		startEnvironment(t).runMemorySuite()
 	default:
 		t.Fatalf("unknown suite %q (available: sessions, values, near-cache, memory)", *suite)

@@ -9,6 +9,9 @@
 #   run.sh -suite values    key-value operations through the extension and the Redis protocol
 #   run.sh -suite near-cache  reads from shared memory, standalone and on an agent
 #   run.sh -suite memory    memory usage of a million sessions (-sessions); needs 4 GB
+#   run.sh -suite memory -growth 1000000,5000000
+#                           memory, restart, scan and backup of caches with that many entries;
+#                           -only small skips Laravel's tagged entries, which load slowly
 set -euo pipefail
 cd "$(dirname "$0")"
 

@@ -10,7 +10,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -294,21 +293,10 @@ func (d *Daemon) AwaitMetric(name string, value float64) {
 }
 
 // RSS returns the daemon's resident memory in bytes.
-func (d *Daemon) RSS() int64 { return d.readMemoryStat("VmRSS") }
+func (d *Daemon) RSS() int64 { return d.ReadMemoryStat(d.t, "VmRSS") }
 
 // PeakRSS returns the daemon's peak resident memory in bytes.
-func (d *Daemon) PeakRSS() int64 { return d.readMemoryStat("VmHWM") }
-
-func (d *Daemon) readMemoryStat(field string) int64 {
-	d.t.Helper()
-	status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", d.PID()))
-	m := regexp.MustCompile(field + `:\s+(\d+) kB`).FindSubmatch(status)
-	if err != nil || m == nil {
-		d.t.Fatalf("read %s of the daemon: %v", field, err)
-	}
-	kib, _ := strconv.ParseInt(string(m[1]), 10, 64)
-	return kib << 10
-}
+func (d *Daemon) PeakRSS() int64 { return d.ReadMemoryStat(d.t, "VmHWM") }
 
 // LimitMemory sets RLIMIT_DATA, so that the daemon crashes if it allocates more than bytes. The
 // limit includes headroom for address space that the Go runtime reserves but does not use.

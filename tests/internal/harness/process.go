@@ -91,6 +91,18 @@ func StartProcess(t testing.TB, log string, cmd *exec.Cmd) *Process {
 // PID returns the process ID.
 func (p *Process) PID() int { return p.cmd.Process.Pid }
 
+// ReadMemoryStat returns a field of /proc/PID/status, such as VmRSS, in bytes.
+func (p *Process) ReadMemoryStat(t testing.TB, field string) int64 {
+	t.Helper()
+	status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", p.PID()))
+	m := regexp.MustCompile(field + `:\s+(\d+) kB`).FindSubmatch(status)
+	if err != nil || m == nil {
+		t.Fatalf("read %s of process %d: %v", field, p.PID(), err)
+	}
+	kib, _ := strconv.ParseInt(string(m[1]), 10, 64)
+	return kib << 10
+}
+
 // Running reports whether the process has started and not yet exited.
 func (p *Process) Running() bool {
 	if p == nil {

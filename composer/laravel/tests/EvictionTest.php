@@ -108,6 +108,24 @@ final class EvictionTest extends LaravelTestCase
         self::assertSame([], iterator_to_array($values->keys()), 'a flush must free what cannot be evicted');
     }
 
+    public function testTagIdsOutliveTheirStateUntilFlushed(): void
+    {
+        TestEnvironment::skipInQuickTier();
+        $added = $this->cache()->tags(['a']);
+        $counted = $this->cache()->tags(['b']);
+        $added->add('key', 1, 1);
+        $counted->increment('key');
+        $counted->forget('key');
+        $this->daemon->overflow();
+        Daemon::eventually('the added value expires', static fn () => $added->get('key') === null);
+
+        self::assertCount(2, [...$this->store()->tagIds->keys()]);
+        $added->flush();
+        self::assertSame(['tag:b:key'], [...$this->store()->tagIds->keys()]);
+        $this->cache()->flush();
+        self::assertSame([], [...$this->store()->tagIds->keys()]);
+    }
+
     public function testRateLimitsSurvive(): void
     {
         $limiters = ['atomic' => $this->app->make(RateLimiter::class), 'stock' => new RateLimiter($this->cache())];

@@ -73,6 +73,7 @@ func TestLimits_ReplySize(t *testing.T) {
 	c.expect(`
 		keys * → ` + tooLarge + `
 		hgetall h → ` + tooLarge + `
+		hscan h 0 match 1 count 1 → ` + tooLarge + `
 		hvals h → ` + tooLarge + `
 		mget` + strings.Repeat(" zeros", 1_000) + ` → ` + tooLarge + `
 		multi → +OK

@@ -15,6 +15,7 @@ func newCluster() *cobra.Command {
 		Long: `Manage cluster membership and secrets. Subcommands that contact the daemon must
 be run as root or as the daemon's user.`,
 		Example: "  coatcheck cluster secret\n  coatcheck cluster bootstrap web1 web2 web3",
+		Args:    rejectArgsAndSuggest("coatcheck members", "status", "members", "list"),
 		RunE:    runGroup,
 	}
 	cmd.AddCommand(

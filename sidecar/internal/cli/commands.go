@@ -4,6 +4,7 @@ package cli
 import (
 	"fmt"
 	"io"
+	"slices"
 
 	"github.com/spf13/cobra"
 )
@@ -56,6 +57,17 @@ func runGroup(cmd *cobra.Command, args []string) error {
 	return cmd.Help()
 }
 
+// rejectArgsAndSuggest is like cobra.NoArgs, but names the intended command for the given guesses.
+func rejectArgsAndSuggest(intended string, guesses ...string) cobra.PositionalArgs {
+	return func(cmd *cobra.Command, args []string) error {
+		err := cobra.NoArgs(cmd, args)
+		if err != nil && slices.Contains(guesses, args[0]) {
+			return fmt.Errorf("%w; use %q", err, intended)
+		}
+		return err
+	}
+}
+
 // addBuiltinCommands adds cobra's own commands, and makes them reject unknown arguments too. They
 // capture the output of root, which must be set first.
 func addBuiltinCommands(root *cobra.Command) {
@@ -97,7 +109,7 @@ func NewRoot() *cobra.Command {
 	addGroup(root, "Cluster", newMembers(), newCluster())
 
 	const otherGroup = "Other"
-	addGroup(root, otherGroup)
+	addGroup(root, otherGroup, newVersion())
 	root.SetHelpCommandGroupID(otherGroup)
 	root.SetCompletionCommandGroupID(otherGroup)
 	root.AddCommand(newExitCodes())

@@ -53,6 +53,40 @@ func TestRun_ShowsUsageWithUsageErrors(t *testing.T) {
 	}
 }
 
+func TestRun_NamesIntendedCommand(t *testing.T) {
+	for line, intended := range map[string]string{"sessions list": "sessions", "locks list": "locks", "cluster status": "members"} {
+		code, _, errOut := runCLI(strings.Fields(line)...)
+		if code != exitUsage || !strings.Contains(errOut, `use "coatcheck `+intended+`"`) {
+			t.Errorf("%s: exit code %d, errors %q; want a usage error that names %s", line, code, errOut, intended)
+		}
+	}
+}
+
+func TestVersion_MatchesFlag(t *testing.T) {
+	_, want, _ := runCLI("--version")
+	if code, out, _ := runCLI("version"); code != exitOK || out != want {
+		t.Errorf("exit code %d, output %q; want %q", code, out, want)
+	}
+}
+
+func TestPrintStatus_AlignsRowsAndFormatsSizes(t *testing.T) {
+	var out strings.Builder
+	err := printStatus(&out, row{
+		"labeled_bytes": int64(2048), "memory": int64(64 << 20), "memory_limit": int64(0), "uptime_ms": int64(1500),
+		"near_cache": map[string]any{"invalidations": int64(2048), "size": int64(1 << 30)},
+	})
+	const want = `labeled_bytes             2.0 KiB
+memory                    64 MiB
+memory_limit              unlimited
+near_cache.invalidations  2048
+near_cache.size           1.0 GiB
+uptime                    1.5s
+`
+	if err != nil || out.String() != want {
+		t.Errorf("error %v, output:\n%s\nwant:\n%s", err, &out, want)
+	}
+}
+
 func TestRun_ShowsHelpOnRequest(t *testing.T) {
 	for _, line := range []string{"help", "help cluster bootstrap", "help exit-codes", "cluster", "completion", "completion bash"} {
 		var out, errOut strings.Builder
@@ -86,7 +120,7 @@ func TestCommands_SocketAndJSONFlags(t *testing.T) {
 	flags := map[string]int{ // unlisted commands need both flags
 		"serve": socket, "import": socket, "lock run": socket, "journal check": json, "journal repair": json,
 		"backup": socket, "restore": 0, "export": socket, "check-config": 0, "lock": 0, "journal": 0,
-		"cluster": 0, "cluster secret": 0, "cluster recover": 0,
+		"cluster": 0, "cluster secret": 0, "cluster recover": 0, "version": 0,
 	}
 	walkCommands(NewRoot(), func(cmd *cobra.Command) {
 		want, special := flags[strings.TrimPrefix(cmd.CommandPath(), "coatcheck ")]

@@ -68,7 +68,7 @@ func newLocks() *cobra.Command {
 		Long: `List all held locks, one holder per line. Session locks are listed under the
 session's handle.`,
 		Example: "  coatcheck locks --watch\n  coatcheck locks --json",
-		Args:    cobra.NoArgs,
+		Args:    rejectArgsAndSuggest("coatcheck locks", "list", "ls"),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			show := func(w io.Writer) error {
 				return l.printList(cmd, w, "server.locks", nil, "KIND:kind,NAME:name,BUCKET:bucket,MODE:mode,PID:pid,SAPI:sapi,ROUTE:route,"+

@@ -9,6 +9,7 @@ import (
 	"os"
 	"slices"
 	"strings"
+	"text/tabwriter"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -16,6 +17,7 @@ import (
 
 	"github.com/coatcheck/coatcheck/sidecar/client"
 	"github.com/coatcheck/coatcheck/sidecar/internal/config"
+	"github.com/coatcheck/coatcheck/sidecar/internal/status"
 	"github.com/coatcheck/coatcheck/sidecar/internal/wire"
 )
 
@@ -133,9 +135,8 @@ summary if it is a cluster member.`,
 			if r.json {
 				return printJSON(cmd.OutOrStdout(), result)
 			}
-			status, _ := result.(map[string]any)
-			printStatus(cmd.OutOrStdout(), status)
-			return nil
+			report, _ := result.(map[string]any)
+			return printStatus(cmd.OutOrStdout(), report)
 		},
 	}
 	r.addFlags(cmd.Flags())
@@ -143,18 +144,31 @@ summary if it is a cluster member.`,
 }
 
 // printStatus prints one field per line, flattening nested maps to dotted keys.
-func printStatus(w io.Writer, status row) {
-	for _, key := range slices.Sorted(maps.Keys(status)) {
-		nested, ok := status[key].(map[string]any)
+func printStatus(w io.Writer, report row) error {
+	table := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
+	for _, key := range slices.Sorted(maps.Keys(report)) {
+		nested, ok := report[key].(map[string]any)
 		switch {
 		case key == "cluster":
-			fmt.Fprintf(w, "%-14s %s\n", key, formatClusterSummary(nested))
+			fmt.Fprintf(table, "%s\t%s\n", key, formatClusterSummary(nested))
 		case ok:
 			for _, sub := range slices.Sorted(maps.Keys(nested)) {
-				fmt.Fprintf(w, "%-14s %s\n", key+"."+sub, formatCell(sub, nested[sub]))
+				printStatusField(table, key+"."+sub, nested[sub])
 			}
 		default:
-			fmt.Fprintf(w, "%-14s %s\n", strings.TrimSuffix(key, "_ms"), formatCell(key, status[key]))
+			printStatusField(table, key, report[key])
 		}
 	}
+	return table.Flush()
+}
+
+func printStatusField(table io.Writer, key string, value any) {
+	text := formatCell(key, value)
+	switch {
+	case key == "memory_limit" && toInt64(value) == 0:
+		text = "unlimited"
+	case key == "memory", key == "memory_limit", key == "near_cache.size", strings.HasSuffix(key, "_bytes"):
+		text = status.FormatSize(toInt64(value))
+	}
+	fmt.Fprintf(table, "%s\t%s\n", strings.TrimSuffix(key, "_ms"), text)
 }

@@ -23,7 +23,7 @@ func newSessions() *cobra.Command {
 identified by its handle, a one-way hash of the ID; see "coatcheck sessions
 handle". --label matches a label set by the application, such as a user ID.`,
 		Example: "  coatcheck sessions --handle fba24aae19927ca1\n  coatcheck sessions --label user:42\n  coatcheck sessions --json --limit 10",
-		Args:    cobra.NoArgs,
+		Args:    rejectArgsAndSuggest("coatcheck sessions", "list", "ls"),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			params, err := filter.params(cmd)
 			if err != nil {

@@ -17,6 +17,10 @@ readonly ZIG_VERSION=0.15.2 VALKEY_VERSION=9.1.0
 readonly OPTIONAL_GROUPS='test lint valgrind browser alerts databases'
 readonly cache="${XDG_CACHE_HOME:-$HOME/.cache}/coatcheck"
 
+# The dependencies' services that listen on the network, each as SERVICE:PROGRAM.
+readonly NETWORK_SERVERS='containerd:containerd memcached:memcached mini-httpd:mini_httpd nginx:nginx
+    postgresql:pg_ctlcluster prometheus:prometheus redis-server:redis-server'
+
 # Tests replace the root directory in which the system's files are looked up.
 readonly root="${COATCHECK_TEST_ROOT:-}"
 
@@ -148,17 +152,55 @@ as_root() {
     fi
 }
 
-# forbid_service_starts keeps packages from starting services until this script exits. The tests run
-# their own servers. An existing policy belongs to the administrator and is left alone.
+has_packaged_program() { [ -x "$root/usr/bin/$1" ] || [ -x "$root/usr/sbin/$1" ]; }
+
+# list_absent_servers prints the NETWORK_SERVERS that the host has neither from a package nor as a unit of
+# its own.
+list_absent_servers() {
+    for server in $NETWORK_SERVERS; do
+        has_packaged_program "${server#*:}" || [ -e "$root/etc/systemd/system/${server%:*}.service" ] || echo "$server"
+    done
+}
+
+# disable_service SERVICE prints the command that enables it again.
+disable_service() {
+    if has_command systemctl; then
+        as_root systemctl --quiet disable "$1" >&2 && echo "systemctl enable --now $1"
+    else
+        as_root update-rc.d "$1" disable >&2 && echo "update-rc.d $1 enable"
+    fi
+}
+
+# disable_installed_servers SERVER... keeps those that are now installed from starting at the next boot.
+disable_installed_servers() {
+    for server in "$@"; do
+        service=${server%:*}
+        has_packaged_program "${server#*:}" || continue
+        if undo=$(disable_service "$service"); then
+            log "disabled the new service $service, which listens on the network; to use it, run: $undo"
+        else
+            log "failed to disable the new service $service; disable it yourself, or it may start at the next boot"
+        fi
+    done
+}
+
+# forbid_service_starts keeps packages from starting services, because the tests run their own servers. An
+# existing policy belongs to the administrator and is left alone.
 forbid_service_starts() {
     policy=$root/usr/sbin/policy-rc.d
     if [ -e "$policy" ] || [ -L "$policy" ]; then
         return
     fi
-    trap 'as_root rm -f "$policy"' EXIT
-    trap 'exit 130' HUP INT TERM
+    own_policy=$policy
     printf '#!/bin/sh\nexit 101\n' | as_root tee "$policy" >/dev/null
     as_root chmod 755 "$policy"
+}
+
+# finish_installation runs on exit, because a failed or interrupted installation enables services too.
+finish_installation() {
+    [ -z "$own_policy" ] || as_root rm -f "$own_policy"
+    # shellcheck disable=SC2086 # a list of servers
+    disable_installed_servers $absent_servers
 }
 
 install_apt_packages() {
@@ -167,6 +209,10 @@ install_apt_packages() {
     packages=$(select_apt_packages "$@" | join_words)
     [ -n "$packages" ] || return 0
     log "installing $packages"
+    absent_servers=$(list_absent_servers)
+    own_policy=''
+    trap finish_installation EXIT
+    trap 'exit 130' HUP INT TERM
     forbid_service_starts
     # shellcheck disable=SC2086 # a list of packages
     if ! output=$(as_root env DEBIAN_FRONTEND=noninteractive apt-get -o DPkg::Lock::Timeout=600 \

@@ -28,5 +28,14 @@ check_demo() {
     }
 }
 
+check_no_server_is_enabled() {
+    if printf '%s\n' /etc/rc2.d/S* /etc/systemd/system/*.wants/* | grep -E 'httpd|memcached|nginx|redis'; then
+        echo 'test-fresh: these links would start a server at the next boot' >&2
+        exit 1
+    fi
+}
+
 check_demo
+check_no_server_is_enabled
 make test
+check_no_server_is_enabled

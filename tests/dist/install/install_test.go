@@ -152,6 +152,34 @@ func TestApt_InstallsOnceOnEveryRelative(t *testing.T) {
 	}
 }
 
+func TestApt_DisablesOnlyNewServers(t *testing.T) {
+	for name, aptStatus := range map[string]string{"success": "0", "failure": "100"} {
+		t.Run(name, func(t *testing.T) {
+			s := newSystem(t, debian12)
+			s.addApt()
+			s.addSudo()
+			s.addCommand("systemctl", `echo "$*" >>"$HOME/systemctl.log"`)
+			s.addCommand("apt-get", `
+				[ "$1" != update ] || exit 0
+				for program in sbin/nginx bin/redis-server bin/memcached; do cp "$0" "$HOME/usr/$program"; done
+				exit `+aptStatus)
+			s.addCommand("redis-server", "")
+			s.writeFile("etc/systemd/system/memcached.service", "")
+			s.writeFile("usr/sbin/policy-rc.d", "the administrator's")
+
+			output, err := s.run("tools/dev/install.sh", "test")
+			if (err == nil) != (aptStatus == "0") || !strings.Contains(output, "systemctl enable --now nginx") {
+				t.Errorf("error %v, want apt's outcome and the command that enables nginx:\n%s", err, output)
+			}
+			for file, want := range map[string]string{"systemctl.log": "--quiet disable nginx\n", "usr/sbin/policy-rc.d": "the administrator's"} {
+				if got, err := os.ReadFile(s.path(file)); string(got) != want {
+					t.Errorf("%s = %q, %v; want %q", file, got, err, want)
+				}
+			}
+		})
+	}
+}
+
 func TestApt_FollowsInstalledPHP(t *testing.T) {
 	s := newSystem(t, debian12)
 	s.addApt()

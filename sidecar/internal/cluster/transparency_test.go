@@ -147,6 +147,8 @@ type twinClient struct {
 	// The latest tokens that the server has issued, by key.
 	fencingTokens map[string]uint64
 	watchTokens   map[string]uint64
+
+	justWatched string // the key of the previous request, if that was a Watch
 }
 
 func newTwinClient(ex *Executor) *twinClient {
@@ -165,6 +167,13 @@ func (tc *twinClient) sendNext(ctx context.Context) (exchange, error) {
 			command.OpSet, command.OpHashSet, command.OpBatch)
 	}
 	key := pick(tc.random, "a", "b")
+	if op == command.OpSessionImport { // it has no effect on a session that has been used
+		key = pick(tc.random, key, fmt.Sprint("imported", tc.random.Uint32()))
+	}
+	if tc.justWatched != "" && tc.random.IntN(2) == 0 { // a later check would find the key modified
+		op, key = command.OpCheckWatch, tc.justWatched
+	}
+	tc.justWatched = ""
 	c := tc.buildRequest(op, key)
 	r, err := tc.executor.Do(ctx, c)
 	switch c := c.(type) {
@@ -174,6 +183,7 @@ func (tc *twinClient) sendNext(ctx context.Context) (exchange, error) {
 		}
 	case *command.Watch:
 		tc.watchTokens[key] = c.Response.WatchToken
+		tc.justWatched = key
 	}
 	return exchange{command: c, result: r}, err
 }

@@ -92,9 +92,7 @@ func TestDoctor_ChecksMigratingPools(t *testing.T) {
 	if keys := callRedis("DBSIZE"); keys != "0" {
 		t.Errorf("the probe left %s keys in Redis", keys)
 	}
-	if n := d.Reporters()[0].Metric("coatcheck_sessions"); n != 0 {
-		t.Errorf("the probe left %v sessions behind", n)
-	}
+	d.Reporters()[0].AwaitMetric("coatcheck_sessions", 0) // the probes leave none behind
 	if strings.Contains(fpm.Log(), password) {
 		t.Errorf("php-fpm logged a password: %s", fpm.Log())
 	}

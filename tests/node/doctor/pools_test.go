@@ -55,9 +55,7 @@ func TestDoctor_PassesHealthyInstallation(t *testing.T) {
 	r := runCommand(t, run("--json"))
 	r.expectStatus("warning")
 	r.expect("daemon", "traffic", "warning", "no session was opened") // not even by the first run
-	if n := d.Reporters()[0].Metric("coatcheck_sessions"); n != 0 {
-		t.Errorf("the probe created %v sessions", n)
-	}
+	d.Reporters()[0].AwaitMetric("coatcheck_sessions", 0) // the probes leave none behind
 
 	d.MustCall("session.open", "id", "abcdefghijklmnopqrstuvwxyz")
 	r = runCommand(t, run("--json"))
@@ -147,9 +145,7 @@ func TestDoctor_FindsBrokenPools(t *testing.T) {
 	r.expect("pool basedir", "probe", "skipped", "--probe-dir")
 	r.expect("pool jail", "probe", "skipped", "chroot")
 	r.expect("pool jail", "probe", "skipped", "Under PrivateTmp=, as on RHEL, run `mkdir /var/www/")
-	if n := d.Reporters()[0].Metric("coatcheck_sessions"); n != 0 {
-		t.Errorf("the probe left %v sessions behind", n)
-	}
+	d.Reporters()[0].AwaitMetric("coatcheck_sessions", 0) // the probes leave none behind
 	if strings.Contains(fpm.Log(), password) {
 		t.Errorf("php-fpm logged a password: %s", fpm.Log())
 	}

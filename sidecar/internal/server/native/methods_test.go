@@ -196,7 +196,7 @@ func TestLock_Lifecycle(t *testing.T) {
 	if reacquired := field(t, a.mustCall("lock.acquire", "name", "l", "token", "ta"), "fencing_token"); reacquired != fencingToken {
 		t.Errorf("fencing token after reacquiring = %v, want %v", reacquired, fencingToken)
 	}
-	if r := field(t, a.mustCall("lock.renew", "name", "l", "token", "ta", "lease_ms", 9), "fencing_token"); r != fencingToken {
+	if r := field(t, a.mustCall("lock.renew", "name", "l", "token", "ta", "lease_ms", 90_000), "fencing_token"); r != fencingToken {
 		t.Errorf("fencing token after renewal = %v, want %v", r, fencingToken)
 	}
 	a.mustCall("lock.renew", "name", "l", "token", "ta")

@@ -25,8 +25,12 @@ func fill(v reflect.Value, name string) {
 	switch v.Kind() {
 	case reflect.Bool:
 		v.SetBool(true)
-	case reflect.Int, reflect.Int64:
+	case reflect.Int, reflect.Int8, reflect.Int16, reflect.Int32, reflect.Int64:
 		v.SetInt(int64(n))
+	case reflect.Uint, reflect.Uint16, reflect.Uint32:
+		v.SetUint(uint64(n))
+	case reflect.Float32, reflect.Float64:
+		v.SetFloat(float64(n))
 	case reflect.Uint64:
 		v.SetUint(1<<63 + uint64(n))
 	case reflect.Uint8:
@@ -54,7 +58,17 @@ func fill(v reflect.Value, name string) {
 			}
 		}
 	default:
-		panic("cannot fill " + name)
+		panic(fmt.Sprintf("field %s: add a case for %v to fill", name, v.Kind()))
+	}
+}
+
+func TestFill_SupportsEveryNumericType(t *testing.T) {
+	for _, field := range []any{new(int8), new(int16), new(int32), new(uint), new(uint16), new(uint32), new(float32), new(float64)} {
+		v := reflect.ValueOf(field).Elem()
+		fill(v, "Field")
+		if v.IsZero() {
+			t.Errorf("a field of type %v stays zero", v.Type())
+		}
 	}
 }
 

@@ -134,18 +134,24 @@ func (e *environment) runLaravelBenchmarks() {
 		e.startLaravelPool(coatcheck, e.daemon.Socket(), harness.Extension),
 		e.startLaravelPool(redisDriver, e.redis, "igbinary", "redis"),
 	}
+	runPage := func(name, query string) {
+		e.runBenchmark(benchmark{
+			name:        "laravel, " + name,
+			description: "a minimal application under php-fpm that changes its session, requested by one client",
+			metric:      "median, us",
+			baseline:    redisDriver,
+			measure: func(b backend, duration time.Duration) (sample, error) {
+				return e.measurePage(b, duration, "laravel.php?"+query)
+			},
+		}, drivers)
+	}
 	for _, kib := range []int{4, 100} {
 		for _, storage := range []string{"plain", "encrypted"} {
-			e.runBenchmark(benchmark{
-				name:        fmt.Sprintf("laravel, %d KiB, %s", kib, storage),
-				description: "a minimal application under php-fpm that changes its session, requested by one client",
-				metric:      "median, us",
-				baseline:    redisDriver,
-				measure: func(b backend, duration time.Duration) (sample, error) {
-					return e.measurePage(b, duration, fmt.Sprintf("laravel.php?kib=%d&storage=%s", kib, storage))
-				},
-			}, drivers)
+			runPage(fmt.Sprintf("%d KiB, %s", kib, storage), fmt.Sprintf("kib=%d&storage=%s", kib, storage))
 		}
+	}
+	for _, reads := range []int{10, 30, 100} {
+		runPage(fmt.Sprintf("4 KiB, %d warm cache reads", reads), fmt.Sprintf("kib=4&storage=plain&reads=%d", reads))
 	}
 }
 
@@ -154,6 +160,7 @@ func (e *environment) runLaravelBenchmarks() {
 func (e *environment) startLaravelPool(driver, socket string, extensions ...string) backend {
 	b := backend{name: driver, dir: harness.NewDir(e.t)}
 	ini := []string{"zend_extension = opcache.so", "opcache.file_update_protection = 0", "extension = ctype", "extension = mbstring"}
+	ini = append(ini, "coatcheck.socket = "+e.daemon.Socket()) // the client uses the extension only for this socket
 	for _, extension := range extensions {
 		ini = append(ini, "extension = "+extension)
 	}

@@ -4,7 +4,8 @@
  * A minimal Laravel application that increments a counter in its session and prints it.
  *
  * The pool sets BENCH_DRIVER (coatcheck or redis) and BENCH_SOCKET. The query has kib, the size of
- * the session, and storage (plain or encrypted). With Redis, no code of the package is loaded.
+ * the session; storage (plain or encrypted); and reads, the number of cache entries to read. With Redis,
+ * no code of the package is loaded.
  */
 
 declare(strict_types=1);
@@ -20,6 +21,7 @@ use Illuminate\Http\Request;
 use Illuminate\Redis\RedisServiceProvider;
 use Illuminate\Session\Middleware\StartSession;
 use Illuminate\Session\SessionServiceProvider;
+use Illuminate\Support\Facades\Cache;
 use Illuminate\Support\Facades\Facade;
 
 require 'Illuminate/autoload.php';
@@ -39,7 +41,7 @@ $providers = [
 ];
 $config = [
     'app' => ['key' => str_repeat('k', 32), 'cipher' => 'AES-256-CBC'],
-    'cache' => ['stores' => ['redis' => ['driver' => 'redis']]],
+    'cache' => ['default' => $driver, 'prefix' => 'bench', 'stores' => [$driver => ['driver' => $driver]]],
     'session' => [
         'driver' => $driver, 'encrypt' => $_GET['storage'] === 'encrypted', 'cookie' => 'PHPSESSID', 'lifetime' => 120,
         'expire_on_close' => false, 'lottery' => [0, 1], 'path' => '/', 'domain' => null,
@@ -61,6 +63,10 @@ Facade::setFacadeApplication($app);
 array_map($app->register(...), $providers);
 $app->bootstrapWith([BootProviders::class]);
 $app->make('router')->get('/', static function (Request $request): int {
+    $reads = (int) $request->query('reads');
+    for ($i = 0; $i < $reads; $i++) {
+        Cache::rememberForever("product:$i", static fn (): array => generateCart(200));
+    }
     $request->session()->put('cart', generateCart(1024 * (int) $request->query('kib')));
     return $request->session()->increment('n');
 })->middleware(StartSession::class);

@@ -11,6 +11,8 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/chromedp/chromedp"
+
 	"github.com/coatcheck/coatcheck/tests/internal/harness"
 	"github.com/coatcheck/coatcheck/tools/dev/check"
 )
@@ -124,6 +126,30 @@ func TestDemo_KeepsSettingsInOnePiece(t *testing.T) {
 		if lines := p.evaluate(countLines); lines != "1,1,1" {
 			t.Errorf("at %d pixels, the settings take %s lines, want one each", width, lines)
 		}
+	}
+}
+
+// With UPDATE_GOLDEN set, this test also takes the README's picture.
+func TestDemo_LosesUpdatesOnlyWithoutLocking(t *testing.T) {
+	p := openTab(t, startDemo(t, nil).url)
+	p.emulateColorScheme("light")
+	p.resize(1000)
+	for _, locking := range []string{"on", "merge", "off"} {
+		p.evaluate("document.querySelector('#" + locking + " button').click()")
+		var verdict string
+		harness.Eventually(t, harness.Timeout, "the panel shows its result", func() (bool, string) {
+			verdict = p.evaluate("document.querySelector('#" + locking + " .verdict').innerText")
+			return strings.Contains(verdict, "saved"), verdict
+		})
+		if savedAll := strings.HasPrefix(verdict, "20 of 20"); savedAll == (locking == "off") {
+			t.Fatalf("session_locking=%s: %s", locking, verdict)
+		}
+	}
+	if os.Getenv("UPDATE_GOLDEN") != "" {
+		p.evaluate("document.activeElement.blur()")
+		picture, err := chromedp.Run(p.ctx, chromedp.Screenshot(".cards"))
+		harness.Must(t, err)
+		harness.Must(t, os.WriteFile(filepath.Join(harness.Root, "docs/demo.png"), picture, 0o644))
 	}
 }
 

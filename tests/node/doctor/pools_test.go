@@ -55,7 +55,7 @@ func TestDoctor_PassesHealthyInstallation(t *testing.T) {
 	r := runCommand(t, run("--json"))
 	r.expectStatus("warning")
 	r.expect("daemon", "traffic", "warning", "no session was opened") // not even by the first run
-	d.Reporters()[0].AwaitMetric("coatcheck_sessions", 0) // the probes leave none behind
+	d.Reporters()[0].AwaitMetric("coatcheck_sessions", 0)             // the probes leave none behind
 
 	d.MustCall("session.open", "id", "abcdefghijklmnopqrstuvwxyz")
 	r = runCommand(t, run("--json"))

@@ -4,7 +4,6 @@ declare(strict_types=1);
 
 namespace Coatcheck\Symfony\Tests\Session;
 
-use Coatcheck\Client\Migration\Stage;
 use Coatcheck\Client\Tests\Support\CgiRequest;
 use Coatcheck\Client\Tests\Support\Daemon;
 use Coatcheck\Client\Tests\Support\Ini;
@@ -253,7 +252,8 @@ final class ApplicationTest extends TestCase
     {
         TestEnvironment::skipInQuickTier();
         $this->migrateFromFiles();
-        foreach (['', ...array_column(Stage::cases(), 'value')] as $this->stage) {
+        // A trial comes last, because its pause skips the rest of the test.
+        foreach (['', 'shadow', 'live', 'trial'] as $this->stage) {
             $this->assertMalformedCookiesAreReplaced();
         }
     }
@@ -289,9 +289,7 @@ final class ApplicationTest extends TestCase
         foreach (['', 'trial', 'shadow', 'live'] as $this->stage) {
             self::assertStringNotContainsString('Set-Cookie', $this->request('laptop', '/public/set'), $this->stage);
         }
-        $log = file_get_contents(self::$directory . '/log');
-        TestEnvironment::skipIfTrialTimedOut($log);
-        self::assertStringNotContainsString('coatcheck', $log);
+        $this->assertCoatcheckLoggedNothing();
     }
 
     public function testMigrationLogsNoFailureForWriteBesideLogout(): void
@@ -397,7 +395,14 @@ final class ApplicationTest extends TestCase
             $this->request('laptop', '/public/set', ['set' => ['cart' => '1']]);
             self::assertNotSame($id, $this->cookies['laptop']);
         }
-        self::assertStringNotContainsString('coatcheck', file_get_contents(self::$directory . '/log'));
+        $this->assertCoatcheckLoggedNothing();
+    }
+
+    private function assertCoatcheckLoggedNothing(): void
+    {
+        $log = file_get_contents(self::$directory . '/log');
+        TestEnvironment::skipIfTrialTimedOut($log);
+        self::assertStringNotContainsString('coatcheck', $log);
     }
 
     private static function createRegistry(): SessionRegistry

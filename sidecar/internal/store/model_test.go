@@ -20,20 +20,19 @@ type acquisition struct {
 
 // modelSession is the complete history of one session ID.
 type modelSession struct {
-	data             string
-	hasData          bool
-	expiresAt        int64
-	holder           string // token of the last grant that was not released
-	leaseExpiry      int64
-	revoked          bool   // the lease cannot be renewed
-	fencingToken     uint64 // of the latest grant
-	destroyed        uint64 // lower bound on the revision of the last destroy
-	tombstone        int64
-	maybeNoTombstone uint64 // destroys up to this revision may have left no tombstone
-	maybePurged      uint64 // history up to this revision may have been purged
-	acquisitions     []acquisition
-	unlockedReads    []uint64 // fencing tokens issued without a lock
-	issued           uint64   // highest fencing token issued
+	data          string
+	hasData       bool
+	expiresAt     int64
+	holder        string // token of the last grant that was not released
+	leaseExpiry   int64
+	revoked       bool   // the lease cannot be renewed
+	fencingToken  uint64 // of the latest grant
+	destroyed     uint64 // lower bound on the revision of the last destroy
+	tombstone     int64
+	maybePurged   uint64 // history up to this revision may have been purged
+	acquisitions  []acquisition
+	unlockedReads []uint64 // fencing tokens issued without a lock
+	issued        uint64   // highest fencing token issued
 }
 
 func (m *modelSession) exists(now int64) bool {
@@ -318,7 +317,7 @@ func (run *modelRun) commitUnlocked(id string, m *modelSession) {
 	}
 	r := run.commit(id, c)
 	switch {
-	case m.destroyed > fencingToken && m.destroyed > m.maybeNoTombstone && m.tombstone > run.now && r.Status != command.Refused:
+	case m.destroyed > fencingToken && m.tombstone > run.now && r.Status != command.Refused:
 		run.fail("write resurrected a destroyed session")
 	case m.destroyed <= fencingToken && !r.Applied:
 		run.fail("a write without a lock was refused: %v", r.Reason)
@@ -384,17 +383,18 @@ func (run *modelRun) destroySession(id string, m *modelSession) {
 		c.Token = []byte(acq.token)
 	}
 	held := m.locked(run.now) && m.holder == string(c.Token)
-	// If the store has purged the expired lock or an earlier tombstone, it creates no new
-	// tombstone.
-	maybeNoTombstone := !m.exists(run.now) && (m.holder != "" && !m.locked(run.now) ||
-		m.tombstone > run.now && m.destroyed == m.maybeNoTombstone)
-	noTombstone := !m.exists(run.now) && m.tombstone <= run.now && (m.holder == "" ||
-		m.holder == string(c.Token))
+	isLockedByOther := m.locked(run.now) && !held
+	leavesTombstone := m.exists(run.now) || m.tombstone > run.now || isLockedByOther
 	r := commandtest.Run(run.apply, c)
 	if r.Found != m.exists(run.now) || r.Response.Released != held {
 		run.fail("destroy: %+v", r)
 	}
-	if noTombstone { // nothing to destroy, and no client has read anything
+	if !leavesTombstone && m.holder != "" {
+		// That depends on whether the store has purged an expired lock or tombstone.
+		entry := run.entry(id)
+		leavesTombstone = entry != nil && entry.tombstoneUntil > run.now
+	}
+	if !leavesTombstone { // nothing to destroy, and no client has read anything
 		m.holder = ""
 		m.maybePurged = max(m.maybePurged, m.fencingToken)
 		return
@@ -403,9 +403,6 @@ func (run *modelRun) destroySession(id string, m *modelSession) {
 	m.destroyed = m.issued + 1
 	m.tombstone = run.now + retentionMillis
 	m.issued++
-	if maybeNoTombstone {
-		m.maybeNoTombstone = m.destroyed
-	}
 	if m.holder == string(c.Token) {
 		m.holder = ""
 	}

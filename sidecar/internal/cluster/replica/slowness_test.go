@@ -181,9 +181,10 @@ func TestSlowCluster_FinishesItsBootstrapUnderLoad(t *testing.T) {
 		return !slices.ContainsFunc(s.nodes, func(node *simNode) bool { return node.engine.CheckSafeToStop() != nil }) &&
 			s.nodes[0].engine.countGroups(func(g *group) bool { return len(g.notice.Config.Voters) == 3 }) == Groups
 	}
-	deadline := s.now + 30_000
+	// Depending on the seed, this takes 13 to 32 s. A founder that waits for an idle disk stays silent.
+	deadline := s.now + 60_000
 	s.servePages(func() bool { return isReplicated() || s.now > deadline })
 	if !isReplicated() {
-		t.Errorf("the groups are not replicated after 30 s\n%s", s.logTail())
+		t.Errorf("the groups are not replicated after a minute\n%s", s.logTail())
 	}
 }

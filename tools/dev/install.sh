@@ -154,11 +154,18 @@ as_root() {
 
 has_packaged_program() { [ -x "$root/usr/bin/$1" ] || [ -x "$root/usr/sbin/$1" ]; }
 
+# is_never_configured PACKAGE succeeds if its first installation failed after unpacking it.
+is_never_configured() { [ "$(dpkg-query -W -f '${db:Status-Status}:${Config-Version}' "$1" 2>/dev/null)" = unpacked: ]; }
+
 # list_absent_servers prints the NETWORK_SERVERS that the host has neither from a package nor as a unit of
 # its own.
 list_absent_servers() {
     for server in $NETWORK_SERVERS; do
-        has_packaged_program "${server#*:}" || [ -e "$root/etc/systemd/system/${server%:*}.service" ] || echo "$server"
+        service=${server%:*}
+        [ ! -e "$root/etc/systemd/system/$service.service" ] || continue
+        if ! has_packaged_program "${server#*:}" || is_never_configured "$service"; then
+            echo "$server"
+        fi
     done
 }
 
@@ -184,6 +191,35 @@ disable_installed_servers() {
     done
 }
 
+# list_web_configuration prints the links that enable configuration files in the host's web servers.
+list_web_configuration() {
+    for server in apache2 lighttpd; do
+        directory=$root/etc/$server/conf-enabled
+        if has_packaged_program "$server" && [ -d "$directory" ]; then
+            find "$directory" -type l
+        fi
+    done
+}
+
+# Unlike rm, a2disconf also keeps an upgrade of the package from enabling the file again.
+disable_web_configuration() {
+    case $1 in
+        */etc/apache2/*) as_root a2disconf --quiet "${1##*/}" >/dev/null ;;
+        *) as_root rm "$1" ;;
+    esac
+}
+
+# disable_new_web_configuration OLD-LINKS withdraws what packages have published, such as MediaWiki's installer.
+disable_new_web_configuration() {
+    list_web_configuration | grep -vxF "$1" | while read -r link; do
+        if disable_web_configuration "$link"; then
+            log "removed the new link $link, so that your web server is unchanged"
+        else
+            log "failed to remove the new link $link; remove it yourself, or your web server will load it"
+        fi
+    done
+}
+
 # forbid_service_starts keeps packages from starting services, because the tests run their own servers. An
 # existing policy belongs to the administrator and is left alone.
 forbid_service_starts() {
@@ -201,6 +237,7 @@ finish_installation() {
     [ -z "$own_policy" ] || as_root rm -f "$own_policy"
     # shellcheck disable=SC2086 # a list of servers
     disable_installed_servers $absent_servers
+    disable_new_web_configuration "$web_configuration"
 }
 
 install_apt_packages() {
@@ -210,13 +247,15 @@ install_apt_packages() {
     [ -n "$packages" ] || return 0
     log "installing $packages"
     absent_servers=$(list_absent_servers)
+    web_configuration=$(list_web_configuration)
     own_policy=''
     trap finish_installation EXIT
     trap 'exit 130' HUP INT TERM
     forbid_service_starts
+    # --no-remove: apt would otherwise replace the host's MySQL with MariaDB, or its Docker with Debian's.
     # shellcheck disable=SC2086 # a list of packages
     if ! output=$(as_root env DEBIAN_FRONTEND=noninteractive apt-get -o DPkg::Lock::Timeout=600 \
-        install -y -qq --no-install-recommends $packages </dev/null 2>&1); then
+        install -y -q --no-remove --no-install-recommends $packages </dev/null 2>&1); then
         printf '%s\n' "$output" | tail -n 20 >&2
         die 'apt-get failed; see its output above'
     fi

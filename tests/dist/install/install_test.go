@@ -180,6 +180,68 @@ func TestApt_DisablesOnlyNewServers(t *testing.T) {
 	}
 }
 
+// A failed installation leaves packages unpacked. The next one configures them, which enables their services.
+func TestApt_DisablesServerOfFailedInstallation(t *testing.T) {
+	for state, wantDisabled := range map[string]bool{"unpacked:": true, "unpacked:1.22.0": false, "installed:": false} {
+		s := newSystem(t, debian12)
+		s.addApt()
+		s.addSudo()
+		s.addCommand("systemctl", "")
+		s.addCommand("nginx", "")
+		s.addCommand("dpkg-query", `[ "$4" = nginx ] && echo `+state+` || sed 's/^/installed /' "$HOME/installed"`)
+		if output := s.mustInstall("run"); strings.Contains(output, "disabled the new service nginx") != wantDisabled {
+			t.Errorf("state %q: want nginx disabled = %t:\n%s", state, wantDisabled, output)
+		}
+	}
+}
+
+func TestApt_PublishesNothingOnHostsWebServer(t *testing.T) {
+	s := newSystem(t, debian12)
+	s.addApt()
+	s.addSudo()
+	servers := []string{"apache2", "lighttpd"}
+	for _, server := range servers {
+		s.addCommand(server, "")
+		s.writeFile("etc/"+server+"/conf-available/wiki.conf", "")
+		s.writeFile("etc/"+server+"/conf-enabled/own.conf", "")
+	}
+	s.addCommand("a2disconf", `rm "$HOME/etc/apache2/conf-enabled/$2"`)
+	s.addCommand("apt-get", `
+		[ "$1" != update ] || exit 0
+		for server in apache2 lighttpd; do ln -s ../conf-available/wiki.conf "$HOME/etc/$server/conf-enabled"; done`)
+
+	output := s.mustInstall("test")
+	for _, server := range servers {
+		enabled, err := os.ReadDir(s.path("etc/" + server + "/conf-enabled"))
+		check.Must(t, err)
+		if len(enabled) != 1 || enabled[0].Name() != "own.conf" {
+			t.Errorf("%s has enabled %v, want only own.conf", server, enabled)
+		}
+		if !strings.Contains(output, server+"/conf-enabled/wiki.conf") {
+			t.Errorf("the change to %s was not reported:\n%s", server, output)
+		}
+	}
+}
+
+func TestApt_AddsNoClusterToHostsPostgreSQL(t *testing.T) {
+	s := newSystem(t, debian12)
+	s.addApt()
+	s.addSudo()
+	s.writeFile("installed", "postgresql-14\npostgresql-common\n")
+	s.mustInstall("databases")
+	if slices.Contains(s.listInstalled(), "postgresql") {
+		t.Error("the default version of PostgreSQL was installed beside the host's")
+	}
+}
+
+func TestApt_RemovesNoConflictingPackage(t *testing.T) {
+	s := newSystem(t, ubuntu)
+	s.addApt()
+	s.addSudo()
+	s.addCommand("apt-get", `case " $* " in *' --no-remove '*) echo 'E: Packages need to be removed but remove is disabled.'; exit 100 ;; esac`)
+	s.assertFails("test", "Packages need to be removed")
+}
+
 func TestApt_FollowsInstalledPHP(t *testing.T) {
 	s := newSystem(t, debian12)
 	s.addApt()

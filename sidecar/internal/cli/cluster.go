@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"fmt"
 
 	"github.com/spf13/cobra"
@@ -18,6 +19,13 @@ be run as root or as the daemon's user.`,
 		Args:    rejectArgsAndSuggest("coatcheck members", "status", "members", "list"),
 		RunE:    runGroup,
 	}
+	// In "cluster status --json", the mistake is the subcommand, not its flag.
+	cmd.SetFlagErrorFunc(func(failed *cobra.Command, err error) error {
+		if failed != cmd {
+			return err
+		}
+		return cmp.Or(cmd.ValidateArgs(cmd.Flags().Args()), err)
+	})
 	cmd.AddCommand(
 		newClusterSecret(), newRotateSecret(), newClusterReload(),
 		newClusterBootstrap(), newClusterAdd(), newClusterReplace(), newClusterRemove(), newClusterSetReplicas(),

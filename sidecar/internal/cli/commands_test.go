@@ -54,7 +54,10 @@ func TestRun_ShowsUsageWithUsageErrors(t *testing.T) {
 }
 
 func TestRun_NamesIntendedCommand(t *testing.T) {
-	for line, intended := range map[string]string{"sessions list": "sessions", "locks list": "locks", "cluster status": "members"} {
+	for line, intended := range map[string]string{
+		"sessions list": "sessions", "locks list": "locks", "members list": "members",
+		"cluster status": "members", "cluster status --json": "members", "cluster status --socket /run/other.sock": "members",
+	} {
 		code, _, errOut := runCLI(strings.Fields(line)...)
 		if code != exitUsage || !strings.Contains(errOut, `use "coatcheck `+intended+`"`) {
 			t.Errorf("%s: exit code %d, errors %q; want a usage error that names %s", line, code, errOut, intended)

@@ -27,7 +27,7 @@ func newMembers() *cobra.Command {
 If groups have no leader, a second table shows which servers have their data.
 The last lines show the health of the groups and the state of the local node.`,
 		Example: "  coatcheck members\n  coatcheck members --json",
-		Args:    cobra.NoArgs,
+		Args:    rejectArgsAndSuggest("coatcheck members", "list", "ls"),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			cluster, err := r.requestMembers(cmd.Context())
 			if err != nil {

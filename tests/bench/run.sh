@@ -3,7 +3,7 @@
 # handler. `make bench` installs the dependencies and runs all suites.
 #
 #   BENCH_SECONDS=2     measurement time per backend and round
-#   BENCH_ROUNDS=7      number of rounds; with the defaults a run takes eight minutes
+#   BENCH_ROUNDS=7      number of rounds; with the defaults a run takes half an hour
 #
 #   run.sh                  sessions; -only REGEXP selects benchmarks by name
 #   run.sh -suite values    key-value operations through the extension and the Redis protocol

@@ -389,8 +389,9 @@ func (run *modelRun) destroySession(id string, m *modelSession) {
 	if r.Found != m.exists(run.now) || r.Response.Released != held {
 		run.fail("destroy: %+v", r)
 	}
-	if !leavesTombstone && m.holder != "" {
-		// That depends on whether the store has purged an expired lock or tombstone.
+	dependsOnPurge := m.holder != "" && (m.holder != string(c.Token) || m.tombstone != 0)
+	if !leavesTombstone && dependsOnPurge {
+		// An expired tombstone, or another client's expired lock, counts until it is purged.
 		entry := run.entry(id)
 		leavesTombstone = entry != nil && entry.tombstoneUntil > run.now
 	}

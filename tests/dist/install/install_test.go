@@ -203,7 +203,9 @@ func TestApt_PublishesNothingOnHostsWebServer(t *testing.T) {
 	for _, server := range servers {
 		s.addCommand(server, "")
 		s.writeFile("etc/"+server+"/conf-available/wiki.conf", "")
-		s.writeFile("etc/"+server+"/conf-enabled/own.conf", "")
+		s.writeFile("etc/"+server+"/conf-available/own.conf", "")
+		check.Must(t, os.Mkdir(s.path("etc/"+server+"/conf-enabled"), 0o755))
+		check.Must(t, os.Symlink("../conf-available/own.conf", s.path("etc/"+server+"/conf-enabled/own.conf")))
 	}
 	s.addCommand("a2disconf", `rm "$HOME/etc/apache2/conf-enabled/$2"`)
 	s.addCommand("apt-get", `

@@ -44,6 +44,11 @@ func startShop(t *testing.T, ini ...string) *shop {
 func startCoatcheckShop(t *testing.T, limit int) *shop {
 	settings := fmt.Sprintf("data = 'DIR/data'\nresp = 'unix:DIR/resp'\nmemory.limit = '%d'\n", limit)
 	node := harness.StartDaemon(t, settings+harness.SocketGroupSetting())
+	if node.Cluster != nil {
+		// A write evicts only from its leader's groups. At these limits, the first group that a server
+		// takes over holds about eight sessions, which the other leaders' writes in flight can outweigh.
+		node.Cluster.AwaitBalance()
+	}
 	s := startShop(t, append(node.SessionIni(), "coatcheck.label_key=user")...)
 	s.node = node
 	return s

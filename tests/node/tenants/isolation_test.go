@@ -204,6 +204,9 @@ func TestSharedMemoryLimit_EvictsFromLargestTenant(t *testing.T) {
 
 func checkSharedLimit(t *testing.T, pace *harness.Pace) {
 	d := startDaemon(t, "memory.limit = '4MiB'", "", "")
+	if d.Cluster != nil {
+		d.Cluster.AwaitBalance() // the leader of a single group could run out of tenant a's values
+	}
 	a, b := d.Dial("a"), d.Dial("b")
 	for i := range 20 {
 		b.MustCall("kv.set", "key", fmt.Sprint("k", i), "value", randomBytes(10_000), "evictable", true)

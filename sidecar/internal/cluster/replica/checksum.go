@@ -118,8 +118,11 @@ func (g *group) tickVerification() {
 	if period := int(e.cfg.VerifyInterval / Tick); period > 0 && e.ticks%period == g.index*period/Groups {
 		g.startRound(0)
 	}
+	// A new leader would mistake the voters that have yet to respond for unresponsive ones.
+	isNewLeader := e.ticks-g.activatedTick < electionTicks
 	switch round := g.verifying; {
 	case round == nil:
+	case isNewLeader:
 	case e.mustQueue(round):
 	case round.checksums == nil:
 		g.requestChecksums(round, 0)

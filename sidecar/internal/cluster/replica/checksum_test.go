@@ -232,3 +232,22 @@ func TestVerify_ReturningFollowerSkipsMissedRequests(t *testing.T) {
 	}
 	sim.verifyAllGroups(VerdictEqual)
 }
+
+// A leader becomes active with the responses of a quorum, which can be before the other voters respond.
+func TestVerify_NewLeaderComparesSlowFollower(t *testing.T) {
+	sim := newPopulatedSimulation(t, 1, 3)
+	former, successor, slow := sim.nodes[0], sim.nodes[1], sim.nodes[2]
+	slow.linkDelay = Tick.Milliseconds()
+	former.engine.post(func() { former.engine.draining = true })
+	const token = 1
+	var results []Verification
+	sim.advanceUntil("the successor has verified all groups", func() bool {
+		results = successor.engine.Verify(token, nil)
+		return len(results) == Groups
+	})
+	for _, result := range results {
+		if result.Verdict != VerdictEqual {
+			t.Errorf("verification = %+v, want %v", result, VerdictEqual)
+		}
+	}
+}

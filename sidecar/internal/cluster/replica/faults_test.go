@@ -109,10 +109,24 @@ func (sim *simulation) provokeDivergence(server *simNode, ms int64) {
 func (sim *simulation) crashDuringResync() (end func()) {
 	servers := sim.shuffledServers()
 	diverged, successor := servers[0], servers[1]
+	if diverged.hasLastConsistentReplica() {
+		return nil // see TestDivergence_OfEveryLeaderInTurnNeedsOperator
+	}
 	sim.provokeDivergence(diverged, 2000+sim.random.Int64N(4000))
 	sim.reachOnly(successor, diverged)
 	sim.advance(200 + sim.random.Int64N(400))
 	return sim.crashAndAwaitElections(successor)
+}
+
+// hasLastConsistentReplica reports whether the server leads a group whose other voters have all
+// diverged. All servers must be running.
+func (node *simNode) hasLastConsistentReplica() bool {
+	return node.engine.countGroups(func(g *group) bool {
+		isConsistentFollower := func(id uint64) bool {
+			return id != g.replicaID && !node.sim.nodeByID(id).engine.groups[g.index].isDiverged()
+		}
+		return g.leadership.Load() != nil && !slices.ContainsFunc(g.log.conf.GetVoters(), isConsistentFollower)
+	}) > 0
 }
 
 // crashAtEndOfMove crashes a leader that has just removed a voter, and has told only one server.

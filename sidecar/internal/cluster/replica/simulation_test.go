@@ -12,6 +12,8 @@ import (
 	"testing"
 	"time"
 
+	"go.etcd.io/raft/v3"
+
 	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/membership"
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 	"github.com/coatcheck/coatcheck/tools/dev/check"
@@ -778,6 +780,45 @@ func TestDivergence_WaitsForOperatorWithoutConsistentReplica(t *testing.T) {
 		sim.advance(20_000)
 		sim.nodes[2].requireKeyCounts("k", 0, probeKeys)
 	}
+}
+
+// Each leader is partitioned with an uncommitted write before it has rebuilt its predecessors.
+func TestDivergence_OfEveryLeaderInTurnNeedsOperator(t *testing.T) {
+	sim := newPopulatedSimulation(t, 1, 3)
+	for _, key := range keysInGroup(0, len(sim.nodes)) {
+		sim.advanceUntil("the group has a leader with a lease", func() bool {
+			leader, _ := sim.leaderOf(0)
+			return leader != nil && leader.engine.groups[0].leadership.Load().leaseExpiry.Load() > leader.clock()
+		})
+		leader, _ := sim.leaderOf(0)
+		sim.isolate(leader.index)
+		_, _, err := leader.engine.Execute(setnx(key, 1))
+		check.Must(t, err)
+		sim.advanceUntil("another replica is elected", func() bool {
+			return slices.ContainsFunc(sim.nodes, func(node *simNode) bool {
+				return node != leader && node.engine.groups[0].role == raft.StateLeader
+			})
+		})
+		clear(sim.blockedLinks)
+		sim.advanceUntil("the former leader has diverged", leader.engine.groups[0].isDiverged)
+	}
+
+	sim.advance(30_000)
+	if leader, _ := sim.leaderOf(0); leader != nil {
+		t.Fatalf("node %d serves the group, although all replicas have diverged", leader.index)
+	}
+	named := slices.IndexFunc(sim.nodes, func(node *simNode) bool {
+		server, _ := sim.nodes[0].engine.Status().Server(node.name)
+		return server.AwaitsOperator
+	})
+	if named < 0 {
+		t.Fatal("the status names no server that awaits an operator")
+	}
+
+	sim.nodes[named].engine.AcceptDataLoss()
+	sim.awaitConvergence()
+	sim.nodes[0].requireKeyCounts("old", 0, probeKeys)
+	sim.assertReplicasEqual()
 }
 
 // A write costs one round trip to each follower, and one flush on each server.

@@ -181,6 +181,35 @@ func TestProbation_OnlyADrainingLeaderHandsOverToServersOnProbation(t *testing.T
 	}
 }
 
+// On a congested link, one lost packet can delay the target's acknowledgment until the transfer has
+// timed out.
+func TestLeadershipTransfer_IneligibleLeaderRetriesAfterTimeout(t *testing.T) {
+	for name, makeIneligible := range map[string]func(*Engine){
+		"on probation": func(e *Engine) { e.putOnProbation(e.id, "injected by test") },
+		"draining":     func(e *Engine) { e.draining = true },
+	} {
+		t.Run(name, func(t *testing.T) {
+			sim := newBalancedSimulation(t, 1)
+			sim.advance(2000)
+			leader, target := sim.nodes[0], sim.nodes[1]
+			sim.blockedLinks[[2]int{target.index, leader.index}] = true
+			for group := range Groups {
+				leader.sendRequest(setnx(keysInGroup(group, 1)[0], 1), func(command.Result, error) {})
+			}
+			makeIneligible(leader.engine)
+			sim.advance(1500)
+			retained := leader.engine.countGroups(func(g *group) bool { return g.leadership.Load().checkActive(sim.now) == nil })
+			if retained == 0 {
+				t.Fatalf("the leader does not serve any group between its attempts\n%s", sim.logTail())
+			}
+			sim.advance(1000)
+			if served := countServedBy(sim.nodes[1:]); served != Groups {
+				t.Errorf("the other servers serve %d of %d groups\n%s", served, Groups, sim.logTail())
+			}
+		})
+	}
+}
+
 // After it was cut off, a server has all others on probation.
 func TestProbation_DoesNotDelayTheRemovalOfALeader(t *testing.T) {
 	sim := newSimulation(t, 1, 4, func(sim *simulation) { sim.probation = time.Hour })

@@ -16,14 +16,17 @@ import (
 // leaderTransfer is the preparation of a leadership transfer, during which the leader rejects new
 // commands and waits for its target to catch up.
 type leaderTransfer struct {
-	target    uint64 // 0 if no transfer is being prepared
-	startedAt int64  // ms
-	retryAt   int64  // earliest start of the next transfer, ms
+	target     uint64 // 0 if no transfer is being prepared
+	startedAt  int64  // ms
+	timedOutAt int64  // when the previous transfer timed out, ms
 }
 
 const (
 	transferTimeout = time.Second
 	transferBackoff = 10 * time.Second // after a target has failed to catch up
+	// urgentTransferBackoff applies instead to a server that is on probation or draining. It still lets
+	// the clients that the previous attempt has rejected retry their commands.
+	urgentTransferBackoff = time.Second
 )
 
 // Drain transfers leadership to other servers in preparation for a shutdown. The server keeps its
@@ -63,8 +66,13 @@ func (g *group) maybeTransferLeadership() {
 	if l == nil || g.transfer.target != 0 {
 		return
 	}
+	backoff := transferBackoff
+	if !g.engine.isEligibleToLead() {
+		backoff = urgentTransferBackoff
+	}
+	isBackingOff := now < g.transfer.timedOutAt+backoff.Milliseconds()
 	// A follower cannot campaign until it has applied the latest configuration.
-	if now < g.transfer.retryAt || g.engine.ticks-g.confChangedTick < maintenanceTicks {
+	if isBackingOff || g.engine.ticks-g.confChangedTick < maintenanceTicks {
 		return
 	}
 	if target := g.selectLeader(now); target != g.replicaID && g.drainReadLeases() {
@@ -115,7 +123,7 @@ func (g *group) advanceTransfer(l *leadership) {
 	isIdle := g.activeCommands.Load() == 0 && !g.pending.hasRecords() && len(g.uncommitted) == 0
 	switch {
 	case now-g.transfer.startedAt > transferTimeout.Milliseconds():
-		g.transfer = leaderTransfer{retryAt: now + transferBackoff.Milliseconds()}
+		g.transfer = leaderTransfer{timedOutAt: now}
 		l.closed.Store(false)
 	case isIdle && g.hasAllEntries(g.transfer.target):
 		g.transferLeadership(g.transfer.target)

@@ -160,6 +160,9 @@ final class ShopKernel extends Kernel
                 'save_path' => __DIR__ . '/var/sessions',
                 'storage_factory_id' => 'session.storage.factory.native',
                 'metadata_update_threshold' => 3600,
+                // PdoSessionHandler's garbage collection can wait for the row of a login that a test has
+                // paused. That request would hold up the reload of php-fpm, for which the test waits.
+                'gc_probability' => getenv('SHOP_SESSIONS') === 'database' ? 0 : 1,
                 'cookie_secure' => 'auto', 'cookie_samesite' => 'lax',
             ],
             'cache' => ['app' => 'cache.adapter.coatcheck_tag_aware'],

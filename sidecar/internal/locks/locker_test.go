@@ -799,6 +799,7 @@ func TestMilliseconds_Saturates(t *testing.T) {
 // heapBytes returns the size of the live heap.
 func heapBytes() int64 {
 	runtime.GC()
+	runtime.GC() // what earlier tests have left in a sync.Pool survives one collection
 	var m runtime.MemStats
 	runtime.ReadMemStats(&m)
 	return int64(m.HeapAlloc)

@@ -285,12 +285,13 @@ func TestEviction_NotTriggeredByOversizedWritesOrReads(t *testing.T) {
 // heapBytes returns the size of the reachable heap.
 func heapBytes() int64 {
 	runtime.GC()
+	runtime.GC() // what earlier tests have left in a sync.Pool survives one collection
 	var m runtime.MemStats
 	runtime.ReadMemStats(&m)
 	return int64(m.HeapAlloc)
 }
 
-// The 20% tolerance allows for the race detector. Without it, estimates are within 10%.
+// The 20% tolerance allows for the race detector and for hashes. Other estimates are within 10%.
 func TestMemory_EstimateMatchesHeapUsage(t *testing.T) {
 	check.Slow(t)
 	keyFor := func(i int) []byte { return fmt.Append(nil, "name", i) }

@@ -2,19 +2,11 @@ package store
 
 import (
 	"fmt"
-	"runtime"
 	"slices"
 	"testing"
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 )
-
-func liveHeap() int64 {
-	runtime.GC()
-	var stats runtime.MemStats
-	runtime.ReadMemStats(&stats)
-	return int64(stats.HeapAlloc)
-}
 
 // keysOfFirstShard returns keys that share one set of maps.
 func keysOfFirstShard(n int) (keys []string) {
@@ -52,13 +44,13 @@ func TestShrink_MemoryFollowsLiveEntries(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			fx := newFixture(t)
 			add(fx, keys[0], forever)
-			size, before := fx.store.Size(), liveHeap()
+			size, before := fx.store.Size(), heapBytes()
 			for _, key := range keys[1:] {
 				add(fx, key, 1000)
 			}
 			fx.now += 2 * retentionMillis
 			fx.sweep()
-			if growth := liveHeap() - before; growth > 32<<10 {
+			if growth := heapBytes() - before; growth > 32<<10 {
 				t.Errorf("%d bytes remain of %d expired entries", growth, len(keys)-1)
 			}
 			if fx.store.Size() != size {

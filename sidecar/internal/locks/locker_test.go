@@ -796,15 +796,6 @@ func TestMilliseconds_Saturates(t *testing.T) {
 	}
 }
 
-// heapBytes returns the size of the live heap.
-func heapBytes() int64 {
-	runtime.GC()
-	runtime.GC() // what earlier tests have left in a sync.Pool survives one collection
-	var m runtime.MemStats
-	runtime.ReadMemStats(&m)
-	return int64(m.HeapAlloc)
-}
-
 // memory.limit must also cover the locker's bookkeeping for bound locks.
 func TestBoundLocks_MemoryAccounting(t *testing.T) {
 	const n = 3_000
@@ -815,7 +806,7 @@ func TestBoundLocks_MemoryAccounting(t *testing.T) {
 				Lease: time.Hour, MaxHold: time.Hour, Log: slog.Default(), Metrics: NewMetrics(prometheus.NewRegistry()),
 			})
 			client := l.NewClient()
-			before := heapBytes()
+			before := check.HeapBytes()
 			for i := range n {
 				id := fmt.Appendf(nil, "%0*d", length, i)
 				c := commandtest.New(op, commandtest.Args{"Keyspace": testKeyspace, "Key": id, "Token": id[length-32:], "Bound": true})
@@ -823,7 +814,7 @@ func TestBoundLocks_MemoryAccounting(t *testing.T) {
 					t.Fatal(err)
 				}
 			}
-			allocated := heapBytes() - before
+			allocated := check.HeapBytes() - before
 			accounted := commandtest.Run(s.Apply, &command.GetStats{}).Response.Bytes
 			if accounted < allocated*80/100 || accounted > allocated*120/100 {
 				t.Errorf("%s with a %d-byte name: accounted %d bytes, allocated %d", name, length, accounted/n, allocated/n)

@@ -282,15 +282,6 @@ func TestEviction_NotTriggeredByOversizedWritesOrReads(t *testing.T) {
 	}
 }
 
-// heapBytes returns the size of the reachable heap.
-func heapBytes() int64 {
-	runtime.GC()
-	runtime.GC() // what earlier tests have left in a sync.Pool survives one collection
-	var m runtime.MemStats
-	runtime.ReadMemStats(&m)
-	return int64(m.HeapAlloc)
-}
-
 // The 20% tolerance allows for the race detector and for hashes. Other estimates are within 10%.
 func TestMemory_EstimateMatchesHeapUsage(t *testing.T) {
 	check.Slow(t)
@@ -349,11 +340,11 @@ func TestMemory_EstimateMatchesHeapUsage(t *testing.T) {
 		"buckets of locks":                    inBucket(&command.LockAcquire{}, 5),
 	} {
 		fx := newFixture(t)
-		before := heapBytes()
+		before := check.HeapBytes()
 		for i := range 30_000 {
 			fx.apply(build(i))
 		}
-		allocated := heapBytes() - before
+		allocated := check.HeapBytes() - before
 		reported := commandtest.Run(fx.apply, &command.GetStats{}).Response.Bytes
 		if reported < allocated*80/100 || reported > allocated*120/100 {
 			t.Errorf("%s: estimated %d bytes, measured %d", name, reported, allocated)

@@ -8,6 +8,7 @@ import (
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 	"github.com/coatcheck/coatcheck/sidecar/internal/command/commandtest"
+	"github.com/coatcheck/coatcheck/tools/dev/check"
 )
 
 var (
@@ -104,12 +105,12 @@ func TestOwner_NamesStayWithinTheQuota(t *testing.T) {
 		}
 	}
 	write(0) // allocates the tenant's shards
-	before := heapBytes()
+	before := check.HeapBytes()
 	for i := 1; i < 40_000; i++ {
 		write(i)
 	}
 	// The tolerance is that of TestMemory_EstimateMatchesHeapUsage.
-	if grown := heapBytes() - before; grown > quota*12/10 {
+	if grown := check.HeapBytes() - before; grown > quota*12/10 {
 		t.Errorf("the heap grew by %d bytes under a quota of %d", grown, quota)
 	}
 	runtime.KeepAlive(s)

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
+	"github.com/coatcheck/coatcheck/tools/dev/check"
 )
 
 // keysOfFirstShard returns keys that share one set of maps.
@@ -44,13 +45,13 @@ func TestShrink_MemoryFollowsLiveEntries(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			fx := newFixture(t)
 			add(fx, keys[0], forever)
-			size, before := fx.store.Size(), heapBytes()
+			size, before := fx.store.Size(), check.HeapBytes()
 			for _, key := range keys[1:] {
 				add(fx, key, 1000)
 			}
 			fx.now += 2 * retentionMillis
 			fx.sweep()
-			if growth := heapBytes() - before; growth > 32<<10 {
+			if growth := check.HeapBytes() - before; growth > 32<<10 {
 				t.Errorf("%d bytes remain of %d expired entries", growth, len(keys)-1)
 			}
 			if fx.store.Size() != size {

@@ -5,6 +5,7 @@ package check
 import (
 	"bytes"
 	"log/slog"
+	"runtime"
 	"sync"
 	"testing"
 	"time"
@@ -31,6 +32,17 @@ func Eventually(t testing.TB, what string, condition func() bool) {
 			t.Fatalf("timed out after %v waiting until %s", Timeout, what)
 		}
 	}
+}
+
+// HeapBytes returns the size of the reachable heap, including the test's own allocations. It empties
+// every sync.Pool first, so that buffers left by earlier tests do not count.
+func HeapBytes() int64 {
+	for range 3 { // a sync.Pool keeps its content for two collections
+		runtime.GC()
+	}
+	var stats runtime.MemStats
+	runtime.ReadMemStats(&stats)
+	return int64(stats.HeapAlloc)
 }
 
 // Log captures a logger's output. It is safe for concurrent use.

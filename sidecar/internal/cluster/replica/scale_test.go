@@ -3,7 +3,6 @@ package replica
 import (
 	"flag"
 	"fmt"
-	"runtime"
 	"slices"
 	"testing"
 
@@ -24,7 +23,7 @@ func TestScale(t *testing.T) {
 	}
 	busiestOfThree := 0
 	for _, n := range sizes {
-		empty := heapSize()
+		empty := check.HeapBytes()
 		sim := newSimulation(t, 1, n)
 		sim.awaitConvergence()
 		sim.advance(5000)
@@ -32,7 +31,7 @@ func TestScale(t *testing.T) {
 		bytes := sim.bytes
 		sim.advance(5000)
 		t.Logf("%d nodes, idle cost per node: %d packets/s, %d KiB/s, %d KiB of memory",
-			n, (sim.packets-packets)/5/n, (sim.bytes-bytes)/5/n>>10, (heapSize()-empty)/n>>10)
+			n, (sim.packets-packets)/5/n, (sim.bytes-bytes)/5/n>>10, int(check.HeapBytes()-empty)/n>>10)
 
 		leaders := sim.leaderCounts()
 		replicas := sim.replicaCounts()
@@ -122,13 +121,6 @@ func (sim *simulation) timeUntilAgentsAvoid(dead *simNode) int64 {
 		}
 	}
 	return sim.now - start
-}
-
-func heapSize() int {
-	var m runtime.MemStats
-	runtime.GC()
-	runtime.ReadMemStats(&m)
-	return int(m.HeapAlloc)
 }
 
 // measurePeakTraffic writes through all nodes and returns the bytes sent and received by the

@@ -50,12 +50,12 @@ func TestIdleConnection_DoesNotRetainLastRequest(t *testing.T) {
 			for range runtime.GOMAXPROCS(0) {
 				roundTrip(warmup)
 			}
-			baseline := heapBytes()
+			baseline := check.HeapBytes()
 			for range connections {
 				roundTrip(srv.dialWithHello())
 			}
 			check.Eventually(t, "idle connections have released their requests", func() bool {
-				return heapBytes()-baseline < maxGrowth
+				return check.HeapBytes()-baseline < maxGrowth
 			})
 		})
 	}

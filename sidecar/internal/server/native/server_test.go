@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"net"
 	"os"
-	"runtime"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -193,19 +192,9 @@ func TestMaxSizeFrame_RoundTrips(t *testing.T) {
 	}
 }
 
-// heapBytes returns the size of the live heap, including the test's own allocations.
-func heapBytes() int64 {
-	var m runtime.MemStats
-	for range 3 { // a sync.Pool keeps its content for two collections
-		runtime.GC()
-	}
-	runtime.ReadMemStats(&m)
-	return int64(m.HeapAlloc)
-}
-
 func TestInputBuffer_IgnoresAnnouncedLength(t *testing.T) {
 	srv := startServer(t, func(c *Config, _ *locks.Config) { c.MaxFrame = 64 << 20 })
-	before := heapBytes()
+	before := check.HeapBytes()
 	var conns []*rawConn
 	for range 20 { // each announces a 64 MiB frame but sends only 10 kB
 		r := srv.dialWithHello()
@@ -215,7 +204,7 @@ func TestInputBuffer_IgnoresAnnouncedLength(t *testing.T) {
 	for _, r := range conns {
 		check.Eventually(t, "the server has read all input", func() bool { return sendQueueLen(r.Conn.(*net.UnixConn)) == 0 })
 	}
-	if grown := heapBytes() - before; grown > 8<<20 {
+	if grown := check.HeapBytes() - before; grown > 8<<20 {
 		t.Errorf("20 partial 64 MiB frames grew the heap by %d bytes", grown)
 	}
 }

@@ -8,7 +8,6 @@ import (
 	"log/slog"
 	"net"
 	"path/filepath"
-	"runtime"
 	"strings"
 	"syscall"
 	"testing"
@@ -21,6 +20,7 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/internal/locks"
 	"github.com/coatcheck/coatcheck/sidecar/internal/store"
 	"github.com/coatcheck/coatcheck/sidecar/internal/tenant"
+	"github.com/coatcheck/coatcheck/tools/dev/check"
 )
 
 // startServer starts a server and returns it with its address.
@@ -177,14 +177,8 @@ func (c *client) readUntilClosed() string {
 func TestServe_IdleConnectionsReleaseBuffers(t *testing.T) {
 	s, path := startServer(t)
 	defer s.Close()
-	inUse := func() int64 {
-		runtime.GC()
-		var m runtime.MemStats
-		runtime.ReadMemStats(&m)
-		return int64(m.HeapAlloc)
-	}
 	const clients, size = 60, 400_000
-	value, before := strings.Repeat("v", size), inUse()
+	value, before := strings.Repeat("v", size), check.HeapBytes()
 	for i := range clients {
 		c := dial(t, path)
 		switch i % 3 {
@@ -201,7 +195,7 @@ func TestServe_IdleConnectionsReleaseBuffers(t *testing.T) {
 	}
 	var grown int64
 	waitFor(t, 10*time.Second, "idle connections retain their input buffers", func() bool {
-		grown = inUse() - before
+		grown = check.HeapBytes() - before
 		return grown < clients*size/4
 	})
 	t.Logf("%d connections retain %d bytes", clients, grown)

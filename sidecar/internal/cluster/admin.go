@@ -72,7 +72,7 @@ func (n *Node) ChangeMembership(ctx context.Context, change membership.Change) e
 		if route.NoQuorum && unknownErr == nil {
 			return membership.Reject("group %d has no leader; restore its quorum first", replica.MembershipGroup)
 		}
-		attempt := n.newAttempt(1<<replica.MembershipGroup, n.deadlineOf(ctx))
+		attempt := n.newAttempt("", 1<<replica.MembershipGroup, n.deadlineOf(ctx))
 		_, err := n.callServer(ctx, route.Leader, adminRequest{Change: &change, Attempt: attempt})
 		switch {
 		case errors.Is(err, command.ErrOutcomeUnknown):

@@ -24,10 +24,11 @@ var errLeaderChanged = errors.New("another server has become the leader")
 
 // attemptTracker holds what a node knows about its attempts. It is safe for concurrent use.
 type attemptTracker struct {
-	sender uint64
+	nodeSender   uint64 // see senderID
+	initialFence int64  // abandons the attempts of this node's previous process
 
 	mu      sync.Mutex
-	fence   int64                               // see command.Attempt; guarded by mu
+	fences  map[uint64]int64                    // by sender, see command.Attempt; guarded by mu
 	pending map[*command.Attempt]pendingAttempt // those that may be rerouted; guarded by mu
 }
 
@@ -37,7 +38,7 @@ type pendingAttempt struct {
 	cancel context.CancelCauseFunc
 }
 
-// senderID returns the command.Attempt.Sender of the named node on this host.
+// senderID identifies the named node on this host.
 func senderID(name string) uint64 {
 	bootID := clock.ReadHost().BootID
 	if bootID == "" { // uptimes cannot be compared
@@ -46,6 +47,15 @@ func senderID(name string) uint64 {
 	hash := fnv.New64a()
 	hash.Write([]byte(bootID + name))
 	return hash.Sum64()
+}
+
+// senderOf returns the command.Attempt.Sender for a tenant's requests. A fence also rejects the older
+// attempts that are still wanted, so a tenant that keeps abandoning attempts would starve the writes of
+// every tenant that shared it. Tenants have no keys in common, so their attempts need no common order.
+func (t *attemptTracker) senderOf(tenant string) uint64 {
+	hash := fnv.New64a()
+	hash.Write([]byte(tenant))
+	return t.nodeSender ^ hash.Sum64()
 }
 
 // groupsOf returns a bitmap of the groups on which c acts.
@@ -59,13 +69,14 @@ func groupsOf(c command.Command) (groups uint64) {
 	return groups
 }
 
-// newAttempt returns an attempt for the current leaders of a bitmap of groups.
-func (ex *Executor) newAttempt(groups uint64, deadline time.Time) *command.Attempt {
+// newAttempt returns a tenant's attempt for the current leaders of a bitmap of groups.
+func (ex *Executor) newAttempt(tenant string, groups uint64, deadline time.Time) *command.Attempt {
 	t := &ex.attempts
+	sender := t.senderOf(tenant)
 	t.mu.Lock()
-	fence := t.fence
+	fence := max(t.initialFence, t.fences[sender])
 	t.mu.Unlock()
-	attempt := &command.Attempt{Sender: t.sender, Number: max(ex.runtime.Uptime(), fence), Fence: fence}
+	attempt := &command.Attempt{Sender: sender, Number: max(ex.runtime.Uptime(), fence), Fence: fence}
 	for ; groups != 0; groups &= groups - 1 {
 		group := bits.TrailingZeros64(groups)
 		// The group's clock is read first, so that a stall cannot extend the deadline.
@@ -76,11 +87,11 @@ func (ex *Executor) newAttempt(groups uint64, deadline time.Time) *command.Attem
 	return attempt
 }
 
-// abandon makes every later attempt tell its leader to reject this one.
+// abandon makes every later attempt of its sender tell its leader to reject this one.
 func (t *attemptTracker) abandon(attempt *command.Attempt) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.fence = max(t.fence, attempt.Number+1)
+	t.fences[attempt.Sender] = max(t.fences[attempt.Sender], attempt.Number+1)
 }
 
 func (t *attemptTracker) track(attempt *command.Attempt, pending pendingAttempt) {

@@ -44,8 +44,8 @@ type CallFunc func(ctx context.Context, to uint64, request []byte) ([]byte, erro
 // its outcome is reported as unknown unless a leader responds to the retry. Once a group is known to
 // have no quorum, its commands fail immediately with [command.ErrNoQuorum].
 //
-// A mutation is not executed after its deadline, or after a later attempt or request from this node
-// has reached its group, even if its outcome was reported as unknown.
+// A mutation is not executed after its deadline, or after a later attempt or request of its tenant
+// from this node has reached its group, even if its outcome was reported as unknown.
 //
 // # Does not guarantee
 //
@@ -71,7 +71,7 @@ var _ command.Executor = (*Executor)(nil)
 // ExecutorConfig is the configuration of an Executor.
 type ExecutorConfig struct {
 	Self    uint64          // the node's ID
-	Sender  uint64          // see command.Attempt
+	Sender  uint64          // identifies the node; see command.Attempt
 	Engine  *replica.Engine // nil on an agent
 	Call    CallFunc
 	Runtime Runtime
@@ -85,8 +85,9 @@ func NewExecutor(cfg ExecutorConfig) *Executor {
 		host: cfg.Host, self: cfg.Self, engine: cfg.Engine, routes: routing.NewTable(cfg.Self, cfg.Runtime.Uptime),
 		call: cfg.Call, runtime: cfg.Runtime, serverName: formatID, metrics: newMetrics(cfg.Host.Metrics),
 	}
-	ex.attempts.sender = cfg.Sender
-	ex.attempts.fence = cfg.Runtime.Uptime() + 1 // abandons the attempts of this node's previous process
+	ex.attempts.nodeSender = cfg.Sender
+	ex.attempts.initialFence = cfg.Runtime.Uptime() + 1
+	ex.attempts.fences = make(map[uint64]int64)
 	return ex
 }
 

@@ -145,7 +145,7 @@ func (ex *Executor) awaitCommit(ctx context.Context, c command.Command, r comman
 func (ex *Executor) forwardCommand(
 	ctx context.Context, leader uint64, c command.Command, deadline time.Time,
 ) (r command.Result, err error) {
-	attempt := ex.newAttempt(groupsOf(c), deadline)
+	attempt := ex.newAttempt(c.Head().Keyspace.Tenant, groupsOf(c), deadline)
 	defer func() {
 		if errors.Is(err, command.ErrOutcomeUnknown) && command.PropertiesOf(c).Mutates {
 			ex.attempts.abandon(attempt)

@@ -102,6 +102,54 @@ func TestForward_RetriedAcquisitionReportsWhetherLockWasHeld(t *testing.T) {
 	}
 }
 
+// While a write is in the network, a tenant abandons a renewal, and its next request overtakes the
+// write. A short lease repeats that so often that every retry of a large write would be rejected too.
+func TestForward_AbandonedAttemptFencesOnlyItsTenant(t *testing.T) {
+	for name, tc := range map[string]struct {
+		renewingTenant string
+		wantAttempts   int
+	}{
+		"same tenant":  {renewingTenant: testKeyspace.Tenant, wantAttempts: 2},
+		"other tenant": {renewingTenant: "other", wantAttempts: 1},
+	} {
+		t.Run(name, func(t *testing.T) {
+			key := []byte("k")
+			renewingKeyspace := command.Keyspace{Tenant: tc.renewingTenant}
+			leader := newLeader(t)
+			var agent *Executor
+			abandonAndOvertake := func() {
+				canceled, cancel := context.WithCancel(t.Context())
+				cancel()
+				renewal := &command.LockRenew{Header: command.ForKey(renewingKeyspace, key)}
+				if _, err := agent.Do(canceled, renewal); !errors.Is(err, command.ErrOutcomeUnknown) {
+					t.Fatalf("renewal: error = %v, want ErrOutcomeUnknown", err)
+				}
+				_, err := agent.Do(t.Context(), &command.Get{Header: command.ForKey(renewingKeyspace, key)})
+				check.Must(t, err)
+			}
+			attempts := 0
+			agent = newAgent(func(ctx context.Context, _ uint64, request []byte) ([]byte, error) {
+				c, err := command.DecodeRequest(request[1:])
+				check.Must(t, err)
+				if c.Op() == command.OpLockRenew {
+					return nil, transport.ErrNoResponse
+				}
+				if c.Op() == command.OpSet {
+					attempts++
+					if attempts == 1 {
+						abandonAndOvertake()
+					}
+				}
+				return serve(ctx, leader, request)
+			})
+			r, err := agent.Do(t.Context(), &command.Set{Header: command.ForKey(testKeyspace, key), Value: []byte("v")})
+			if err != nil || !r.Applied || attempts != tc.wantAttempts {
+				t.Errorf("applied = %v after %d attempts, error = %v; want %d attempts", r.Applied, attempts, err, tc.wantAttempts)
+			}
+		})
+	}
+}
+
 func TestForward_UnknownOperationIsNotExecuted(t *testing.T) {
 	set := &command.Set{Header: command.ForKey(testKeyspace, []byte("k"))}
 	leader := newLeader(t)

@@ -62,7 +62,7 @@ func (id RequestID) IsZero() bool { return id.Seq == 0 }
 // Attempt places one transmission of a request among all those of its sender, so that a leader can
 // reject it if it arrives late.
 type Attempt struct {
-	// Sender identifies the forwarding node. It survives a restart, but not a reboot.
+	// Sender identifies the forwarding node and the tenant. It survives a restart, but not a reboot.
 	Sender uint64 `cbor:"1,keyasint,omitzero"`
 	// Number never decreases. It follows the uptime of the sender's host, in ms.
 	Number int64 `cbor:"2,keyasint,omitzero"`

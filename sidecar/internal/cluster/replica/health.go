@@ -13,12 +13,10 @@ import (
 // gives up its leaderships, and is not handed any until it has been healthy for a probation period.
 
 const (
-	// toleratedDelay is how long a flush may take, and how old the latest answered ping may be. Pings
-	// are a tick apart.
-	toleratedDelay = 2 * Tick
-	// delayBudget is how much delay beyond toleratedDelay a server may cause, at once or in several
-	// incidents, before it is put on probation. Together they are shorter than the lease, so a leader
-	// can still transfer its groups.
+	// delayBudget is how much delay a server may cause, at once or in several incidents, before it is
+	// put on probation. A flush, or the age of the latest answered ping, is charged beyond
+	// membership.ToleratedDelay; pings are a tick apart. Together they are shorter than the lease, so a
+	// leader can still transfer its groups.
 	delayBudget = 3 * Tick
 	// minHang separates a server that hangs from one that is slow. A vote that takes this long can
 	// miss its election.
@@ -27,26 +25,10 @@ const (
 	minHangRatio = 3
 )
 
-// health is what this server has observed of a server, which may be itself. Times are in ms.
+// health is what this server has observed of a server, which may be itself.
 type health struct {
-	probation    membership.Probation
-	chargedUntil int64 // earlier delays have been charged to the budget
-	refilledAt   int64 // when the budget will be full again
-}
-
-// chargeDelay charges the budget for a wait that began at since and still lasts, and reports whether
-// that exceeds it. Waits that overlap are charged once. The budget is a token bucket, which refills in
-// refillTime without delays.
-func (h *health) chargeDelay(since, now int64, refillTime time.Duration) (isExceeded bool) {
-	delayedSince := max(since+toleratedDelay.Milliseconds(), h.chargedUntil)
-	if delayedSince >= now {
-		return false
-	}
-	refillMillis := refillTime.Milliseconds()
-	debt := max(h.refilledAt-delayedSince, 0) + (now-delayedSince)*refillMillis/delayBudget.Milliseconds()
-	h.chargedUntil = now
-	h.refilledAt = now + min(debt, refillMillis)
-	return debt > refillMillis
+	probation membership.Probation
+	delays    membership.DelayBudget
 }
 
 // recentMax is the largest sample of the current period and the previous one.
@@ -103,11 +85,13 @@ func (e *Engine) flushDelay() time.Duration {
 }
 
 // isDiskStalled reports whether the flush in progress is overdue, as on a full or hung disk.
-func (e *Engine) isDiskStalled() bool { return e.flushDelay() >= toleratedDelay+delayBudget }
+func (e *Engine) isDiskStalled() bool {
+	return e.flushDelay() >= membership.ToleratedDelay+delayBudget
+}
 
 // recordWait notes that this server has been waiting for a server, which may be itself, since a time in ms.
 func (e *Engine) recordWait(server uint64, since int64, cause string) {
-	if e.healthOf(server).chargeDelay(since, e.cfg.Clock(), e.cfg.Probation) {
+	if e.healthOf(server).delays.Charge(since, e.cfg.Clock(), delayBudget, e.cfg.Probation) {
 		e.putOnProbation(server, cause)
 	}
 }

@@ -125,8 +125,15 @@ func TestProbation_SickServerStallsTheSiteOnce(t *testing.T) {
 // An agent with a near cache is paused for 400 ms in every 2 s.
 func TestProbation_StutteringAgentStopsDelayingWrites(t *testing.T) {
 	check.Slow(t)
-	const pause, rounds = 400 * ms, 10
-	cl := startCluster(t, config{agents: 2, probation: defaultProbation})
+	const (
+		pause            = 400 * ms
+		maxPauses        = 20
+		probationsMetric = "coatcheck_cluster_near_cache_probations_total"
+		waitMetric       = "coatcheck_cluster_invalidation_wait_seconds"
+	)
+	cl := startCluster(t, config{agents: 2, probation: defaultProbation, beforeStart: func(n *node) {
+		n.Env = append(n.Env, "COATCHECK_CLUSTER_NAME="+n.name)
+	}})
 	stuttering, writer := cl.agents[0], cl.agents[1]
 	for _, n := range cl.agents {
 		n.pool = harness.StartPool(t, n.Dir, harness.PoolConfig{Workers: cachecheck.Workers, Ini: n.SessionIni()})
@@ -135,8 +142,8 @@ func TestProbation_StutteringAgentStopsDelayingWrites(t *testing.T) {
 	w := cachecheck.Start(t, cachecheck.Config{Pools: pools, Keys: cl.keysOfEachLeader(1), WriteInterval: time.Hour, TTL: time.Hour})
 	w.WriteAll(writer.pool)
 	w.AwaitHits(pools...)
-	var latencies []time.Duration
-	for range rounds {
+	// Each server notices the agent by itself, and a flush involves all of them.
+	flushDuringPause := func() time.Duration {
 		stuttering.Pause(t)
 		resumed := make(chan struct{})
 		time.AfterFunc(pause, func() {
@@ -144,17 +151,42 @@ func TestProbation_StutteringAgentStopsDelayingWrites(t *testing.T) {
 			close(resumed)
 		})
 		start := time.Now()
-		w.WriteAll(writer.pool)
-		latencies = append(latencies, time.Since(start).Round(ms))
+		w.Flush(writer.pool)
+		latency := time.Since(start).Round(ms)
 		<-resumed
+		w.WriteAll(writer.pool)
 		w.AwaitHits(writer.pool) // takes over a second, in which the other agent can cache the keys too
+		return latency
 	}
-	t.Logf("writes took %v", latencies)
-	// Each server notices the agent by itself.
-	if later := latencies[len(cl.servers):]; median(slices.Sorted(slices.Values(later))) > pause/2 {
+	grantsLeases := func(server *node) bool { return server.Metric(probationsMetric) == 0 }
+
+	flushDuringPause()
+	for _, server := range cl.servers {
+		if !grantsLeases(server) {
+			t.Fatalf("%s began a probation after one pause", server)
+		}
+	}
+	pauses := 1
+	for ; slices.ContainsFunc(cl.servers, grantsLeases); pauses++ {
+		if pauses == maxPauses {
+			t.Fatalf("the agent is not on probation after %d pauses", pauses)
+		}
+		flushDuringPause()
+	}
+	t.Logf("all servers began a probation within %d pauses", pauses)
+	latencies := []time.Duration{flushDuringPause(), flushDuringPause(), flushDuringPause()}
+	if median(slices.Sorted(slices.Values(latencies))) > pause/2 {
 		t.Errorf("writes took %v, want them to stop waiting for the agent", latencies)
 	}
-	w.Verify(rounds)
+	w.Verify(pauses)
+
+	for _, server := range cl.servers {
+		server.AwaitLog(`msg="cache writes are waiting for a node to invalidate its near cache" node=` + stuttering.name)
+		server.AwaitLog(`msg="node is on probation, and reads without its near cache" node=` + stuttering.name)
+		if server.Metric(waitMetric+"_count") <= server.Metric(waitMetric+`_bucket{le="0.1"}`) {
+			t.Errorf("%s has measured no long wait for an invalidation", server)
+		}
+	}
 }
 
 func TestDiskFull_OfOneServerEvictsNothing(t *testing.T) {

@@ -41,6 +41,7 @@ func NewNode(peers *transport.Cluster, server *replica.Config, host Host, log *s
 		cfg.SendData = func(to uint64, stream byte, packet [][]byte) { peers.SendData(to, topicPacket, stream, packet) }
 		cfg.IsCongested = peers.IsCongested
 		cfg.SendLeases = n.sendLeaseResponse
+		cfg.NameOfNode = n.nameOf
 		cfg.ConnectedServers = n.connectedServers
 		cfg.OnLeadership = n.signalLeadership
 		engine = replica.New(cfg)
@@ -66,12 +67,10 @@ func (n *Node) connectedServers() (ids []uint64) {
 	return ids
 }
 
-// nameOf returns the name of a server for error messages.
+// nameOf returns the name of a server or an agent for messages, or else its ID.
 func (n *Node) nameOf(id uint64) string {
-	for _, m := range n.peers.Members() {
-		if m.ID == id {
-			return m.Name
-		}
+	if name, ok := n.peers.NameOf(id); ok {
+		return name
 	}
 	return formatID(id)
 }

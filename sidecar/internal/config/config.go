@@ -345,8 +345,8 @@ type Cluster struct {
 	VerifyInterval time.Duration `key:"verify_interval" default:"10m" min:"1s" max:"720h"`
 
 	// Probation is how long a node that was slow or unreachable must be healthy before others rely
-	// on it again. Until then, a server is not given leadership, and a node that has delayed a cache
-	// write reads without its near cache. It doubles after each relapse, up to 16 times this value.
+	// on it again. Until then, a server is not given leadership, and a node that has repeatedly delayed
+	// cache writes reads without its near cache. It doubles after each relapse, up to 16 times this value.
 	Probation time.Duration `key:"probation" default:"30s" min:"0" max:"1h"`
 
 	// Bind is a server's TCP and UDP listen address for gossip, which servers use to discover each

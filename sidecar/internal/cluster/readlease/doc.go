@@ -5,7 +5,8 @@
 // response only while it holds the lease under which it was read. Each server has a [Grantor],
 // which tracks what the holders have read from the groups that it leads. When such a key changes,
 // the group's responses are withheld until each of its readers has acknowledged the invalidation,
-// or has lost its lease. A reader that is slow to acknowledge gets no leases for a probation period.
+// or has lost its lease. A reader whose late acknowledgments exhaust its delay budget gets no leases
+// for a probation period.
 //
 // # Invariants
 //

@@ -1,7 +1,7 @@
 package readlease
 
 import (
-	"maps"
+	"cmp"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -20,10 +20,6 @@ const (
 	// writes would otherwise wait for an invalidation. It does not affect consistency.
 	minValueAge = time.Second
 
-	// maxAckTicks is the number of calls to Tick within which a node must acknowledge an
-	// invalidation, or be put on probation. A server that was paused itself counts no ticks.
-	maxAckTicks = 2
-
 	// retentionMillis is how long a read is tracked at least. It allows for clock drift.
 	retentionMillis = int64((command.MaxCacheAge + 5*time.Second) / time.Millisecond)
 
@@ -36,9 +32,13 @@ const (
 type GrantorConfig struct {
 	FirstID uint64 // random, so that lease IDs are unique across servers and restarts
 	Clock   clock.Func
-	// Probation is the base length of the membership.Probation of a node that has delayed a write.
-	// Such a node gets no leases, so its reads bypass its near cache.
+	// TickInterval is the time between two calls to Tick.
+	TickInterval time.Duration
+	// Probation is the base length of the membership.Probation of a node that has exhausted its delay
+	// budget. Such a node gets no leases, so its reads bypass its near cache.
 	Probation time.Duration
+	// NameOf returns the name of a connected node. It is called without locks.
+	NameOf func(node uint64) string
 	// LeaderUntil returns the time before which no other server can lead the group, or 0 if this
 	// server must not grant leases on it.
 	LeaderUntil func(group int) int64
@@ -46,6 +46,10 @@ type GrantorConfig struct {
 	Send func(node uint64, response *Response)
 	// OnSettled reports that a group's barriers up to seq have passed; see Barrier.
 	OnSettled func(group int, seq uint64)
+	// OnDelay reports the node that has kept responses waiting longest, and OnProbation one whose
+	// probation has begun. Tick calls both without locks.
+	OnDelay     func(nodeName string, delay time.Duration)
+	OnProbation func(nodeName string)
 }
 
 // Grantor grants read leases on the groups that a server leads. It implements store.CacheTracker,
@@ -54,9 +58,7 @@ type Grantor struct {
 	cfg    GrantorConfig
 	lastID atomic.Uint64
 	groups [membership.Groups]groupLeases
-
-	probationMu sync.Mutex                      // may be locked while the mutex of a group is held
-	probations  map[uint64]membership.Probation // by node
+	health healthTable
 }
 
 // groupLeases is a Grantor's state for one group.
@@ -88,6 +90,7 @@ type readKey struct {
 // lease is one holder's lease on one group.
 type lease struct {
 	id, holder, node uint64
+	nodeName         string   // retained, because a node that has failed is no longer connected
 	expiresAt        int64    // 0 once released
 	tenants          []string // whose keys it has read
 
@@ -111,12 +114,26 @@ type delivery struct {
 	lease    *lease
 	seq      uint64
 	deadline int64 // the lease's expiry at the time of the change
+	issuedAt int64 // the time of the change
 	ticks    int   // calls to Tick since then
+}
+
+func (d *delivery) isAcknowledged() bool { return d.seq <= d.lease.ackedSeq }
+
+// isBlocking reports whether the holder may still serve the old value at now.
+func (d *delivery) isBlocking(now int64) bool {
+	return !d.isAcknowledged() && now < min(d.deadline, d.lease.expiresAt)
+}
+
+// wait is a period for which the holder of a lease has been blocking responses.
+type wait struct {
+	lease *lease // only its constant fields may be read
+	since int64
 }
 
 // NewGrantor returns a grantor without leases.
 func NewGrantor(cfg GrantorConfig) *Grantor {
-	g := &Grantor{cfg: cfg, probations: make(map[uint64]membership.Probation)}
+	g := &Grantor{cfg: cfg}
 	g.lastID.Store(cfg.FirstID >> 1) // never wraps around to 0
 	for i := range g.groups {
 		g.groups[i].byID = make(map[uint64]*lease)
@@ -132,14 +149,19 @@ func (g *Grantor) Handle(node uint64, request *Request) {
 			g.acknowledge(ack)
 		}
 	}
-	if !request.Release && (request.SentAt == 0 || g.isOnProbation(node)) {
+	if request.Release {
+		for group := range g.groups {
+			g.release(group, request.Holder)
+		}
 		return
 	}
+	if request.SentAt == 0 || g.health.isOnProbation(node, g.cfg.Clock()) {
+		return
+	}
+	nodeName := g.cfg.NameOf(node)
 	response := &Response{Holder: request.Holder, SentAt: request.SentAt}
 	for group := range g.groups {
-		if request.Release {
-			g.release(group, request.Holder)
-		} else if update, ok := g.renew(group, node, request.Holder); ok {
+		if update, ok := g.renew(group, request.Holder, node, nodeName); ok {
 			response.Updates = append(response.Updates, update)
 		}
 	}
@@ -170,7 +192,7 @@ func (g *Grantor) release(group int, holder uint64) {
 }
 
 // renew grants or extends a holder's lease. ok is false if this server must not.
-func (g *Grantor) renew(group int, node, holder uint64) (update Update, ok bool) {
+func (g *Grantor) renew(group int, holder, node uint64, nodeName string) (update Update, ok bool) {
 	s := &g.groups[group]
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -183,7 +205,7 @@ func (g *Grantor) renew(group int, node, holder uint64) (update Update, ok bool)
 	}
 	l := s.byHolder[holder]
 	if l == nil || l.expiresAt <= now {
-		l = &lease{id: g.lastID.Add(1), holder: holder, node: node}
+		l = &lease{id: g.lastID.Add(1), holder: holder, node: node, nodeName: nodeName}
 		s.leases = append(s.leases, l)
 		s.byID[l.id] = l
 		s.byHolder[holder] = l
@@ -237,14 +259,15 @@ func (g *Grantor) Invalidate(shard int, stale command.Invalidation) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, l := range s.popReaders(stale) {
-		if l.expiresAt <= g.cfg.Clock() {
+		now := g.cfg.Clock()
+		if l.expiresAt <= now {
 			continue
 		}
 		if l.sentSeq == l.lastSeq() {
 			s.unsent = append(s.unsent, l)
 		}
 		l.unacked = append(l.unacked, stale)
-		s.inFlight = append(s.inFlight, delivery{lease: l, seq: l.lastSeq(), deadline: l.expiresAt})
+		s.inFlight = append(s.inFlight, delivery{lease: l, seq: l.lastSeq(), deadline: l.expiresAt, issuedAt: now})
 		s.issued.Add(1)
 	}
 }
@@ -302,14 +325,13 @@ func (g *Grantor) settle(group int) {
 	now := g.cfg.Clock()
 	n := 0
 	for ; n < len(s.inFlight); n++ {
-		d := s.inFlight[n]
-		if d.seq <= d.lease.ackedSeq {
-			continue
-		}
-		if now < min(d.deadline, d.lease.expiresAt) {
+		d := &s.inFlight[n]
+		if d.isBlocking(now) {
 			break
 		}
-		d.lease.overdue = true
+		if !d.isAcknowledged() {
+			d.lease.overdue = true
+		}
 	}
 	if n > 0 {
 		s.inFlight = slices.Delete(s.inFlight, 0, n)
@@ -317,44 +339,57 @@ func (g *Grantor) settle(group int) {
 	}
 }
 
-// Tick expires leases and tracked reads. Its interval adds to the delay that a failed node causes.
+// Tick expires leases and tracked reads, and charges the nodes that block responses. Its interval
+// adds to the delay that a failed node causes.
 func (g *Grantor) Tick() {
+	now := g.cfg.Clock()
+	var waits []wait
 	for group := range g.groups {
 		g.expire(group)
+		waits = g.appendWaits(waits, group, now)
 		g.sendInvalidations(group)
 	}
-	g.probationMu.Lock()
-	defer g.probationMu.Unlock()
-	maps.DeleteFunc(g.probations, func(_ uint64, p membership.Probation) bool {
-		return p.IsForgotten(g.cfg.Clock(), g.cfg.Probation)
-	})
+	g.chargeWaits(waits, now)
+	g.health.removeRecovered(now, g.cfg.Probation)
 }
 
-func (g *Grantor) isOnProbation(node uint64) bool {
-	g.probationMu.Lock()
-	defer g.probationMu.Unlock()
-	return g.probations[node].IsActive(g.cfg.Clock())
+// appendWaits counts a tick for each delivery that blocks the group's responses, and appends its wait.
+func (g *Grantor) appendWaits(waits []wait, group int, now int64) []wait {
+	s := &g.groups[group]
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for i := range s.inFlight {
+		d := &s.inFlight[i]
+		if !d.isBlocking(now) {
+			continue
+		}
+		// A server that was paused has counted no ticks, so it blames nobody for that time.
+		d.ticks++
+		observedSince := now - int64(d.ticks)*g.cfg.TickInterval.Milliseconds()
+		waits = append(waits, wait{lease: d.lease, since: max(d.issuedAt, observedSince)})
+	}
+	return waits
 }
 
-func (g *Grantor) putOnProbation(node uint64) {
-	g.probationMu.Lock()
-	defer g.probationMu.Unlock()
-	p := g.probations[node]
-	p.Extend(g.cfg.Clock(), g.cfg.Probation)
-	g.probations[node] = p
+func (g *Grantor) chargeWaits(waits []wait, now int64) {
+	if len(waits) == 0 {
+		return
+	}
+	// A node is charged once for overlapping waits, so its longest one must come first.
+	slices.SortStableFunc(waits, func(a, b wait) int { return cmp.Compare(a.since, b.since) })
+	longest := waits[0]
+	g.cfg.OnDelay(longest.lease.nodeName, time.Duration(now-longest.since)*time.Millisecond)
+	for _, w := range waits {
+		if g.health.chargeDelay(w.lease.node, w.since, now, g.cfg.Probation) {
+			g.cfg.OnProbation(w.lease.nodeName)
+		}
+	}
 }
 
 func (g *Grantor) expire(group int) {
 	s := &g.groups[group]
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for i := range s.inFlight {
-		d := &s.inFlight[i]
-		d.ticks++
-		if d.ticks == maxAckTicks && d.seq > d.lease.ackedSeq {
-			g.putOnProbation(d.lease.node)
-		}
-	}
 	g.settle(group)
 	now := g.cfg.Clock()
 	s.leases = slices.DeleteFunc(s.leases, func(l *lease) bool {

@@ -12,6 +12,9 @@ import (
 const (
 	server = 1
 	node   = 2
+
+	tickInterval = 100 * time.Millisecond
+	probation    = 30 * time.Second
 )
 
 // fixture connects a holder and the leader of group 0. The test delivers their messages.
@@ -23,6 +26,9 @@ type fixture struct {
 	grantor     *Grantor
 	requests    []*Request
 	responses   []*Response
+
+	// The grantor's reports.
+	delays, probations []string
 
 	// The holder's cache.
 	invalidated []uint64
@@ -47,6 +53,9 @@ func newFixture(t *testing.T) *fixture {
 	})
 	f.grantor = NewGrantor(GrantorConfig{
 		Clock: now, OnSettled: func(int, uint64) {}, Send: func(_ uint64, r *Response) { f.responses = append(f.responses, r) },
+		TickInterval: tickInterval, Probation: probation, NameOf: func(id uint64) string { return fmt.Sprint("node", id) },
+		OnDelay:     func(name string, delay time.Duration) { f.delays = append(f.delays, fmt.Sprint(name, " ", delay)) },
+		OnProbation: func(name string) { f.probations = append(f.probations, name) },
 		LeaderUntil: func(group int) int64 {
 			if group != 0 {
 				return 0
@@ -176,6 +185,84 @@ func TestInvalidation_WaitsOnlyForTheLeaseThatPrecededIt(t *testing.T) {
 		f.responses = nil
 	}
 	f.require(!f.isBlocked() && f.expiry < f.now, "the wait to end with the holder's lease")
+}
+
+// pauseDuringWrite writes a cached key while the holder is paused, and lets the holder recover.
+func (f *fixture) pauseDuringWrite(pause, recovery time.Duration) {
+	f.fill("a")
+	f.write("a")
+	for range pause / tickInterval {
+		f.now += tickInterval.Milliseconds()
+		f.grantor.Tick()
+	}
+	f.deliver()
+	for range recovery / tickInterval {
+		f.tick(tickInterval.Milliseconds())
+	}
+}
+
+func TestProbation_BeginsWhenTheDelayBudgetIsExhausted(t *testing.T) {
+	for name, tc := range map[string]struct {
+		pause, recovery time.Duration
+		pauses          int
+		wantLease       bool
+	}{
+		"many short pauses":    {pause: 200 * time.Millisecond, recovery: time.Second, pauses: 50, wantLease: true},
+		"one very long pause":  {pause: time.Minute, recovery: time.Second, pauses: 1, wantLease: true},
+		"rare long pauses":     {pause: time.Second, recovery: probation, pauses: 10, wantLease: true},
+		"repeated long pauses": {pause: 400 * time.Millisecond, recovery: time.Second, pauses: 3, wantLease: false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			f := newFixture(t)
+			for range tc.pauses {
+				f.require(f.fill("a"), "a lease before each pause")
+				f.pauseDuringWrite(tc.pause, tc.recovery)
+			}
+			if hasLease := f.fill("a"); hasLease != tc.wantLease {
+				t.Errorf("the node has a lease: %v, want %v", hasLease, tc.wantLease)
+			}
+		})
+	}
+}
+
+// The waits of the two nodes overlap, so the first one's delivery stays queued behind the other's.
+func TestProbation_SparesNodeWhoseLeaseHasExpired(t *testing.T) {
+	const otherNode, otherHolder = 3, 8
+	f := newFixture(t)
+	f.fill("a")
+	f.now += 300
+	f.grantor.Handle(otherNode, &Request{Holder: otherHolder, SentAt: f.now})
+	otherLease := f.responses[0].Updates[0].Lease
+	f.grantor.TrackFill(0, &command.Fill{Header: command.Header{Key: []byte("b")}, Lease: otherLease}, time.Minute)
+	f.write("b")
+	f.write("a")
+	for f.isBlocked() {
+		f.now += tickInterval.Milliseconds()
+		f.grantor.Tick()
+	}
+	f.require(f.grantor.health.nodes[node].delays.IsFull(f.now), "no charge for the other node's delay")
+	f.require(!f.grantor.health.nodes[otherNode].delays.IsFull(f.now), "a charge for the other node")
+}
+
+func TestTick_ReportsDelaysAndTheStartOfProbation(t *testing.T) {
+	f := newFixture(t)
+	f.pauseDuringWrite(200*time.Millisecond, time.Second)
+	f.require(slices.Equal(f.delays, []string{"node2 100ms", "node2 200ms"}), "a report at each tick of the wait")
+	for range 10 {
+		f.pauseDuringWrite(400*time.Millisecond, time.Second)
+	}
+	f.require(slices.Equal(f.probations, []string{"node2"}), "one report of the probation")
+	f.tick(time.Hour.Milliseconds())
+	f.require(len(f.grantor.health.nodes) == 0, "no state for a node that has recovered")
+}
+
+func TestProbation_PausedServerBlamesNobody(t *testing.T) {
+	f := newFixture(t)
+	for range 10 {
+		f.require(f.fill("a"), "a lease")
+		f.write("a")
+		f.tick(400) // the acknowledgment is read after the first tick
+	}
 }
 
 func TestInvalidation_ReachesReadersForTheirMaximumAge(t *testing.T) {

@@ -69,6 +69,8 @@ type Config struct {
 	IsCongested func(to uint64) bool
 	// SendLeases is like Send for a node's read leases. The node may be this server.
 	SendLeases func(to uint64, response *readlease.Response)
+	// NameOfNode returns the name of a connected server or agent, for the log.
+	NameOfNode func(id uint64) string
 	// ConnectedServers returns the other servers that Send can reach, members or not.
 	ConnectedServers func() []uint64
 	// OnLeadership is called when this server becomes the active leader of a group. It must not
@@ -182,6 +184,7 @@ func New(cfg Config) *Engine {
 		e.groups[n].pending.targetBytes = targetBytes
 		e.groups[n].engine = e
 		e.groups[n].index = n
+		e.groups[n].invalidations.onComplete = e.observeInvalidationWait
 	}
 	cfg.Store.OnShardChange(e.bufferRecord, e.mayEvict)
 	e.readLeases = e.newGrantor()
@@ -219,7 +222,10 @@ func (e *Engine) bufferRecord(shard int, record []byte) {
 }
 
 // Tick advances the Engine's logical clock. Call it once per [Tick].
-func (e *Engine) Tick() { e.post(e.tick) }
+func (e *Engine) Tick() {
+	e.readLeases.Tick()
+	e.post(e.tick)
+}
 
 // maxInlineRounds bounds how long a caller of post runs the event loop before handing it to a new
 // goroutine.
@@ -386,5 +392,4 @@ func (e *Engine) tick() {
 	}
 	e.refreshElecting()
 	e.requestEvictions()
-	e.readLeases.Tick()
 }

@@ -14,6 +14,9 @@ type metrics struct {
 	forcedRecoveries   prometheus.Counter
 	verifications      *prometheus.CounterVec
 	commitLatency      prometheus.Histogram
+
+	invalidationWait    prometheus.Histogram
+	readLeaseProbations prometheus.Counter
 }
 
 // newMetrics creates the metrics of an Engine and registers them with r, unless it is nil.
@@ -40,9 +43,16 @@ func newMetrics(r prometheus.Registerer) *metrics {
 		}, []string{"outcome"}),
 		commitLatency: factory.NewHistogram(prometheus.HistogramOpts{
 			Name:    "coatcheck_cluster_commit_seconds",
-			Help:    "Time that responses waited for a quorum commit.",
+			Help:    "Time that responses waited for a quorum commit and for invalidations.",
 			Buckets: prometheus.ExponentialBuckets(0.0001, 3, 11), // up to 6 s
 		}),
+		invalidationWait: factory.NewHistogram(prometheus.HistogramOpts{
+			Name:    "coatcheck_cluster_invalidation_wait_seconds",
+			Help:    "Time that responses waited for nodes to invalidate their near caches.",
+			Buckets: []float64{0.001, 0.005, 0.025, 0.1, 0.2, 0.4, 0.6},
+		}),
+		readLeaseProbations: counter("coatcheck_cluster_near_cache_probations_total",
+			"Probations in which this server denied read leases to a node that had delayed writes."),
 	}
 	for verdict := VerdictEqual; verdict <= VerdictUnresolved; verdict++ {
 		m.verifications.WithLabelValues(verdict.String()) // alerts need the initial zero

@@ -140,6 +140,7 @@ func (p *proposalBuffer) requeue(batches []recordBatch) {
 // waitList holds the responses that are waiting for a quorum, or for invalidations.
 type waitList struct {
 	committedSeq atomic.Uint64 // last committed record; written with mu held
+	onComplete   func(waiter)  // optional; called with mu held
 
 	mu      sync.Mutex
 	waiters []waiter // guarded by mu
@@ -199,7 +200,7 @@ func (l *waitList) add(w waiter) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if w.seq <= l.committedSeq.Load() && w.minAckTime == 0 {
-		w.future.complete(nil)
+		l.completeWaiter(w, nil)
 	} else {
 		l.waiters = append(l.waiters, w)
 	}
@@ -226,9 +227,16 @@ func (l *waitList) fail(err error, match func(waiter) bool) {
 func (l *waitList) completeLocked(err error, match func(waiter) bool) {
 	l.waiters = slices.DeleteFunc(l.waiters, func(w waiter) bool {
 		if match(w) {
-			w.future.complete(err)
+			l.completeWaiter(w, err)
 			return true
 		}
 		return false
 	})
+}
+
+func (l *waitList) completeWaiter(w waiter, err error) {
+	if l.onComplete != nil {
+		l.onComplete(w)
+	}
+	w.future.complete(err)
 }

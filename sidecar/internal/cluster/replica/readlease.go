@@ -3,7 +3,9 @@ package replica
 import (
 	"time"
 
+	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/membership"
 	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/readlease"
+	"github.com/coatcheck/coatcheck/sidecar/internal/loglimit"
 )
 
 // A read lease must expire before another server can lead its group. Three rules ensure that:
@@ -16,12 +18,32 @@ import (
 // readLeaseSuspension outlasts the interval between two attempts to start a leadership transfer.
 const readLeaseSuspension = maintenanceTicks*Tick + time.Second
 
+// minLoggedDelay is below the delay that a node is charged for. Otherwise the log would not name a
+// node that slows down every write, but is never put on probation.
+const minLoggedDelay = membership.ToleratedDelay / 2
+
 func (e *Engine) newGrantor() *readlease.Grantor {
+	limitedLog := loglimit.Wrap(e.cfg.Log)
 	return readlease.NewGrantor(readlease.GrantorConfig{
-		FirstID: e.cfg.Random.Uint64(), Clock: e.cfg.Clock, LeaderUntil: e.readLeaseLimit, Send: e.cfg.SendLeases,
-		Probation: e.cfg.Probation,
+		FirstID: e.cfg.Random.Uint64(), Clock: e.cfg.Clock, TickInterval: Tick, Probation: e.cfg.Probation,
+		NameOf: e.cfg.NameOfNode, LeaderUntil: e.readLeaseLimit, Send: e.cfg.SendLeases,
 		OnSettled: func(group int, seq uint64) { e.gateOf(group).invalidations.release(seq, 0) },
+		OnDelay: func(nodeName string, delay time.Duration) {
+			if delay >= minLoggedDelay {
+				limitedLog.Warn("cache writes are waiting for a node to invalidate its near cache", "node", nodeName, "waited", delay)
+			}
+		},
+		OnProbation: func(nodeName string) {
+			e.metrics.readLeaseProbations.Inc()
+			e.cfg.Log.Warn("node is on probation, and reads without its near cache", "node", nodeName)
+		},
 	})
+}
+
+// observeInvalidationWait records the wait of a response that invalidations no longer block.
+func (e *Engine) observeInvalidationWait(w waiter) {
+	waited := time.Duration(e.cfg.Clock()-w.startedAt) * time.Millisecond
+	e.metrics.invalidationWait.Observe(waited.Seconds())
 }
 
 // ReadLeases returns the grantor of this server's read leases.
@@ -51,7 +73,7 @@ func (g *group) drainReadLeases() bool {
 func (e *Engine) awaitInvalidations(future *Future, groups []*gate) *Future {
 	for _, g := range groups {
 		if seq, pending := e.readLeases.Barrier(g.index); pending && !e.cfg.failpoints.skipInvalidationWait {
-			future = future.waitFor(&g.invalidations, waiter{seq: seq})
+			future = future.waitFor(&g.invalidations, waiter{seq: seq, startedAt: e.cfg.Clock()})
 		}
 	}
 	return future

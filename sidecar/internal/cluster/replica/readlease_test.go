@@ -311,28 +311,48 @@ func TestReadLeases_FailedAgentDelaysWriteByAtMostOneLease(t *testing.T) {
 	}
 }
 
-// The agent is paused for 300 ms in every second, and reads the key again whenever it runs.
-func TestReadLeases_StutteringAgentDelaysOnlyOneWrite(t *testing.T) {
-	f := newCacheFixture(t, 2, func(sim *simulation) { sim.probation = testProbation })
-	stuttering, delayed := f.agents[0], 0
-	for range 8 {
-		stuttering.pausedUntil = f.now + 300
-		if f.write("value") > 100 {
-			delayed++
-		}
-		for range 4 {
-			f.advance(500)
-			for _, agent := range f.agents {
-				agent.readCached(f.key, func(string, error) {})
+// The agent is paused every 2 s, just before a write, and reads the key again whenever it runs.
+func TestReadLeases_StutteringAgentSpendsItsDelayBudget(t *testing.T) {
+	for name, tc := range map[string]struct {
+		pauseMillis            int64
+		pauses                 int
+		minDelayed, maxDelayed int
+		wantProbation          bool
+	}{
+		"short pauses":         {pauseMillis: 220, pauses: 30, minDelayed: 30, maxDelayed: 30},
+		"one very long pause":  {pauseMillis: 10_000, pauses: 1, minDelayed: 1, maxDelayed: 1},
+		"repeated long pauses": {pauseMillis: 400, pauses: 12, minDelayed: 3, maxDelayed: 8, wantProbation: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			f := newCacheFixture(t, 2, func(sim *simulation) { sim.probation = testProbation })
+			stuttering, delayed := f.agents[0], 0
+			for range tc.pauses {
+				stuttering.pausedUntil = f.now + tc.pauseMillis
+				if f.write("value") > 100 {
+					delayed++
+				}
+				f.advance(max(0, stuttering.pausedUntil-f.now))
+				for range 4 {
+					f.advance(400)
+					for _, agent := range f.agents {
+						agent.readCached(f.key, func(string, error) {})
+					}
+				}
+				f.advance(30)
 			}
-		}
-		f.advance(100)
+			if delayed < tc.minDelayed || delayed > tc.maxDelayed {
+				t.Errorf("%d writes were delayed, want %d to %d", delayed, tc.minDelayed, tc.maxDelayed)
+			}
+			if _, hit := stuttering.lookUp(f.key); hit == tc.wantProbation {
+				t.Errorf("the agent uses its near cache: %v, want %v", hit, !tc.wantProbation)
+			}
+			if _, hit := f.agents[1].lookUp(f.key); !hit {
+				t.Error("the healthy agent does not use its near cache")
+			}
+			f.advance(testProbation.Milliseconds())
+			f.warmUp()
+		})
 	}
-	if hits := f.countHits(); delayed != 1 || hits != 1 {
-		t.Errorf("%d writes were delayed, and %d agents use their cache; want 1 and 1", delayed, hits)
-	}
-	f.advance(testProbation.Milliseconds())
-	f.warmUp()
 }
 
 func TestReadLeases_SessionsDoNotWaitForInvalidations(t *testing.T) {

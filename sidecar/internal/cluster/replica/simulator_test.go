@@ -255,6 +255,7 @@ func (node *simNode) startEngine() {
 		VerifyInterval: sim.verifyInterval, Store: node.store, Probation: sim.probation, Disk: node.disk,
 		MaxEntryBytes: sim.maxEntryBytes, Clock: node.clock, Random: rand.NewChaCha8(seed), failpoints: sim.failpoints,
 		Send: node.send, SendLeases: node.sendLeaseResponse, ConnectedServers: node.connectedServers,
+		NameOfNode:  func(id uint64) string { return fmt.Sprintf("%016x", id) },
 		SendData:    node.sendData,
 		IsCongested: node.isCongested,
 		OnLeadership: func() {

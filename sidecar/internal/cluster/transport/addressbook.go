@@ -102,6 +102,20 @@ func (c *Cluster) Agents() []Address {
 	return agents
 }
 
+// NameOf returns the name of this node, of a known server or of a connected agent.
+func (c *Cluster) NameOf(id uint64) (name string, ok bool) {
+	if id == c.self.ID {
+		return c.self.Name, true
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if agent := c.agents[id]; agent != nil {
+		return agent.peer.Name, true
+	}
+	server, ok := c.book[id]
+	return server.Name, ok
+}
+
 // Drop removes a disconnected server from the address book. It is added back if it reconnects.
 func (c *Cluster) Drop(id uint64) {
 	c.mu.Lock()

@@ -7,7 +7,7 @@
  *     }
  *
  * The mapping belongs to a connection, and so to one thread. It is dropped when the connection is
- * closed, which covers forks and restarts of the daemon.
+ * closed, which covers forks, changes of user and restarts of the daemon.
  */
 
 #ifndef COATCHECK_NEAR_CACHE_H

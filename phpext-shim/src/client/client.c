@@ -695,6 +695,7 @@ static void coat_end_liveness(coat_connection *conn, unsigned locks)
 void coat_end_request(coat_connection *conn)
 {
 	conn->is_suspended = false; /* after a fatal error in a signal handler */
+	conn->is_used_by_request = false;
 	if (conn->batch_state == COAT_BATCH_IN_FLIGHT) {
 		coat_connection_close(conn);
 	} else if (conn->locks && conn->batch_state == COAT_BATCH_CANCELED) {

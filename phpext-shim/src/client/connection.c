@@ -70,6 +70,21 @@ int64_t coat_now_ms(void)
 	return (int64_t)now.tv_sec * 1000 + now.tv_nsec / 1000000;
 }
 
+/* The daemon identifies a client by the user that connected, but some servers, such as Apache with
+ * mod_ruid2, change a worker's user between requests. RINIT would be too late to check: upload
+ * progress and session.auto_start precede it. Only the first use is checked, so that a script that
+ * changes its own user keeps its locks. */
+static void coat_close_if_user_changed(coat_connection *conn)
+{
+	if (conn->is_used_by_request) {
+		return;
+	}
+	conn->is_used_by_request = true;
+	if (conn->fd >= 0 && conn->uid != geteuid()) {
+		coat_connection_close(conn);
+	}
+}
+
 coat_connection *coat_connection_get(const char *socket)
 {
 	coat_connection *conn = NULL;
@@ -91,6 +106,7 @@ coat_connection *coat_connection_get(const char *socket)
 		conn->next = COAT_G(connections);
 		COAT_G(connections) = conn;
 	}
+	coat_close_if_user_changed(conn);
 	return conn;
 }
 
@@ -256,6 +272,7 @@ static int coat_try_connect(coat_connection *conn, zend_long timeout_ms)
 	}
 	conn->fd = fd;
 	conn->pid = coat_pid;
+	conn->uid = geteuid();
 	conn->was_connected = true;
 	conn->connected_at = time(NULL);
 	conn->server_version[0] = '\0';

@@ -49,8 +49,10 @@ typedef struct coat_connection {
 	char *socket;
 	int fd;             /* -1 if not connected */
 	pid_t pid;          /* the process that connected */
+	uid_t uid;          /* its effective user at that time */
 	bool was_connected; /* if so, a missing socket suggests a restart */
 	coat_batch_state batch_state;
+	bool is_used_by_request;     /* the current PHP request has already looked it up */
 	bool is_suspended;           /* signal handlers are running in the middle of its batch */
 	bool expects_late_responses; /* responses to earlier batches may arrive */
 	bool is_unresponsive;        /* nothing received since the last timeout */
@@ -89,7 +91,7 @@ void coat_disable_fork_handler(void);
 int64_t coat_now_ms(void);
 
 /* Finds or creates the connection for a socket path, without opening it. Never returns one that is
- * suspended. */
+ * suspended, or one that another user opened in an earlier PHP request. */
 coat_connection *coat_connection_get(const char *socket);
 
 /* The same for the optional $socket argument of a PHP function; NULL selects coatcheck.socket.

@@ -54,6 +54,14 @@ final class ObjectCache
     /** @var array<array-key, true> groups shared across a multisite network */
     public array $global_groups = [];
 
+    /**
+     * Batcache Manager reads this property of the memcached drop-in. It has no effect here, because
+     * every persistent group is shared by all hosts.
+     *
+     * @var array<array-key, string>
+     */
+    public array $no_remote_groups = [];
+
     /** Core exposes these two properties through __get(). */
     public readonly bool $multisite;
     public string $blog_prefix;

@@ -246,6 +246,12 @@ final class ApiTest extends CacheTestCase
         self::assertSame(0, $this->transport->roundTrips);
     }
 
+    /** Batcache Manager searches this property of the memcached drop-in whenever a post is saved. */
+    public function testNoGroupIsLimitedToOneDataCenter(): void
+    {
+        self::assertSame([], $this->request()->no_remote_groups);
+    }
+
     public function testFlushAffectsAllRequests(): void
     {
         $cache = $this->request();

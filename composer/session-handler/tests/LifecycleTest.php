@@ -127,6 +127,14 @@ final class LifecycleTest extends SessionTestCase
         Daemon::eventually('the lock is free', fn () => $this->countLocks() === 0);
     }
 
+    public function testSessionWorksCloseToMemoryLimit(): void
+    {
+        $query = ['free' => (string) (3 << 20), 'bytes' => '100000'];
+        self::assertSame("read 0\nbool(true)\n", $this->request('low-memory', 'tight', $query)->body());
+        self::assertSame("read 100000\nbool(true)\n", $this->request('low-memory', 'tight', $query)->body());
+        self::assertStringEndsWith('requests|i:2;', $this->readStoredData('tight'));
+    }
+
     public function testOutageDoesNotYieldEmptySession(): void
     {
         $this->request('start', 'kept', ['set' => 'v'])->body();

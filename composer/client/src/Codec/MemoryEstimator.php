@@ -18,8 +18,8 @@ final class MemoryEstimator
     /** The budget without a memory_limit. It suffices for the default limits.max_frame. */
     private const MAX_BUDGET_BYTES = 1 << 30;
 
-    /** Memory reserved for the application to process the response. */
-    private const RESERVED_BYTES = 4 << 20;
+    /** Half of the free memory, up to this much, is reserved for the application to process the response. */
+    private const MAX_RESERVED_BYTES = 4 << 20;
 
     /**
      * Arrays grow by doubling and copying, so peak usage is three times the slot size: 16 bytes per
@@ -108,9 +108,12 @@ final class MemoryEstimator
     private static function availableBytes(): int
     {
         $limit = self::memoryLimit();
-        return $limit <= 0
-            ? self::MAX_BUDGET_BYTES
-            : min(self::MAX_BUDGET_BYTES, $limit - memory_get_usage() - self::RESERVED_BYTES);
+        if ($limit <= 0) {
+            return self::MAX_BUDGET_BYTES;
+        }
+        $freeBytes = $limit - memory_get_usage();
+        $reservedBytes = min(self::MAX_RESERVED_BYTES, intdiv($freeBytes, 2));
+        return min(self::MAX_BUDGET_BYTES, $freeBytes - $reservedBytes);
     }
 
     /** In bytes; 0 or less means no limit. */

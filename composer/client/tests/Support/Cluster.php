@@ -63,6 +63,21 @@ final class Cluster
         return $agent;
     }
 
+    /** Suspends all servers until resume() is called. */
+    public function pause(): void
+    {
+        foreach ($this->servers as $server) {
+            $server->pause();
+        }
+    }
+
+    public function resume(): void
+    {
+        foreach ($this->servers as $server) {
+            $server->resume();
+        }
+    }
+
     public function kill(): void
     {
         foreach ($this->servers as $server) {

@@ -8,7 +8,11 @@ use Coatcheck\BusyException;
 use Coatcheck\Client\ClientInterface;
 use Coatcheck\Client\SessionHandle;
 use Coatcheck\Client\Token;
+use Coatcheck\ConnectionException;
+use Coatcheck\OutcomeUnknownException;
 use Coatcheck\RefusedException;
+use Coatcheck\TimeoutException;
+use Coatcheck\UnavailableException;
 use Illuminate\Cache\Lock;
 use Illuminate\Contracts\Cache\LockTimeoutException;
 
@@ -22,11 +26,17 @@ use Illuminate\Contracts\Cache\LockTimeoutException;
  */
 final class CoatcheckLock extends Lock
 {
+    private const RELEASE_RETRY_SECONDS = 30;
+    private const RELEASE_RETRY_DELAY_MICROSECONDS = 200_000;
+
     /**
      * Identifies the current acquisition to the daemon. It is retained only while the outcome is
      * unknown, so that a retry after a lost response succeeds, but a second acquisition does not.
      */
     private ?string $acquisitionToken = null;
+
+    /** The token with which this object acquired the lock without expiry, until the first release(). */
+    private ?string $permanentHoldToken = null;
 
     /** The owner in the form that the daemon accepts. */
     private readonly string $ownerToken;
@@ -88,6 +98,9 @@ final class CoatcheckLock extends Lock
     }
 
     /**
+     * If this object acquired the lock without expiry, nothing else would ever free it, so the first
+     * call retries for up to 30 s during an outage. Other calls do not, or they would fill the pool.
+     *
      * @return bool false when this owner no longer holds the lock, because it was released or has
      *     expired
      *
@@ -95,7 +108,24 @@ final class CoatcheckLock extends Lock
      */
     public function release()
     {
-        return $this->client->releaseLock($this->name, $this->ownerToken, $this->bucket);
+        $retryToken = $this->permanentHoldToken;
+        $this->permanentHoldToken = null;
+        $deadlineNs = hrtime(true) + self::RELEASE_RETRY_SECONDS * 1_000_000_000;
+        $token = $this->ownerToken;
+        $mayHaveReleased = false;
+        while (true) {
+            try {
+                return $this->client->releaseLock($this->name, $token, $this->bucket) || $mayHaveReleased;
+            } catch (ConnectionException | OutcomeUnknownException | TimeoutException | UnavailableException $e) {
+                if ($retryToken === null || hrtime(true) >= $deadlineNs) {
+                    throw $e;
+                }
+                $mayHaveReleased = $mayHaveReleased || $e->isOutcomeUnknown();
+            }
+            // By now, another process may have acquired the lock with the same owner.
+            $token = $retryToken;
+            usleep(self::RELEASE_RETRY_DELAY_MICROSECONDS);
+        }
     }
 
     /** @throws \Coatcheck\Exception if the request fails */
@@ -162,11 +192,12 @@ final class CoatcheckLock extends Lock
     private function acquireWithin(float $waitSeconds): bool
     {
         $this->acquisitionToken ??= Token::random();
+        $leaseSeconds = Arguments::toLeaseSeconds($this->seconds);
         try {
             $this->client->acquireLock(
                 $this->name,
                 $this->acquisitionToken,
-                Arguments::toLeaseSeconds($this->seconds),
+                $leaseSeconds,
                 $waitSeconds,
                 bucket: $this->bucket,
                 owner: $this->ownerToken,
@@ -174,6 +205,9 @@ final class CoatcheckLock extends Lock
             $isAcquired = true;
         } catch (BusyException) {
             $isAcquired = false;
+        }
+        if ($isAcquired && $leaseSeconds === null) {
+            $this->permanentHoldToken = $this->acquisitionToken;
         }
         $this->acquisitionToken = null;
         return $isAcquired;

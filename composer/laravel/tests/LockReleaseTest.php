@@ -1,0 +1,149 @@
+<?php
+
+declare(strict_types=1);
+
+namespace Coatcheck\Laravel\Tests;
+
+use Coatcheck\Client\Client;
+use Coatcheck\Client\ExceptionFactory;
+use Coatcheck\Client\Tests\Support\Cluster;
+use Coatcheck\Client\Tests\Support\TestEnvironment;
+use Coatcheck\Client\Tests\Support\Thrown;
+use Coatcheck\Client\Transport\TransportInterface;
+use Coatcheck\ConnectionException;
+use Coatcheck\Laravel\Cache\CoatcheckStore;
+use Coatcheck\Laravel\Tests\Support\LaravelTestCase;
+use Coatcheck\Laravel\Tests\Support\UniqueJob;
+use Coatcheck\OutcomeUnknownException;
+use Coatcheck\ProtocolException;
+use Coatcheck\TimeoutException;
+use Coatcheck\UnavailableException;
+use Illuminate\Cache\Repository;
+use Illuminate\Contracts\Cache\Repository as RepositoryContract;
+use Illuminate\Queue\Middleware\WithoutOverlapping;
+use PHPUnit\Framework\Attributes\DataProvider;
+
+/**
+ * Tests which releases are retried during an outage.
+ */
+final class LockReleaseTest extends LaravelTestCase
+{
+    private int $attempts = 0;
+
+    public function testJobReleasesItsLockAfterStalledQuorum(): void
+    {
+        TestEnvironment::skipInQuickTier();
+        $directory = getenv('COATCHECK_TEST_DIR') . '/stalled';
+        mkdir($directory);
+        $cluster = new Cluster($directory, firstHost: 21);
+        $agent = $cluster->startAgent();
+        $store = $this->interceptReleases(Client::connect($agent->socket), function (\Closure $send) use ($cluster) {
+            if ($this->attempts === 3) {
+                $cluster->resume();
+            }
+            return $send();
+        });
+        $this->app->instance(RepositoryContract::class, new Repository($store));
+        $job = new UniqueJob('order-1');
+        $middleware = new WithoutOverlapping('order-1');
+
+        $middleware->handle($job, static fn () => $cluster->pause());
+
+        self::assertGreaterThanOrEqual(3, $this->attempts);
+        self::assertFalse($store->lock($middleware->getLockKey($job))->isLocked());
+    }
+
+    /** @dataProvider transientFailures */
+    #[DataProvider('transientFailures')]
+    public function testHolderRetriesReleaseOfLockWithoutExpiry(string $class): void
+    {
+        $store = $this->interceptReleases(
+            $this->client(),
+            fn (\Closure $send) => $this->attempts === 1 ? throw new $class('outage') : $send(),
+        );
+        $lock = $store->lock('foo');
+        $lock->get();
+        self::assertTrue($lock->release());
+        self::assertSame(2, $this->attempts);
+        self::assertFalse($lock->isLocked());
+    }
+
+    /** @return list<array{class-string}> */
+    public static function transientFailures(): array
+    {
+        return [[UnavailableException::class], [OutcomeUnknownException::class], [TimeoutException::class], [ConnectionException::class]];
+    }
+
+    public function testRetrySparesNextHolderWithSameOwner(): void
+    {
+        $next = $this->cache()->lock('foo', 0, 'shared owner');
+        $store = $this->interceptReleases($this->client(), function (\Closure $send) use ($next) {
+            $response = $send();
+            if ($this->attempts > 1) {
+                return $response;
+            }
+            self::assertTrue($next->get());
+            throw ExceptionFactory::create(OutcomeUnknownException::class, 'lost response', outcomeUnknown: true);
+        });
+        $lock = $store->lock('foo', 0, 'shared owner');
+        $lock->get();
+        self::assertTrue($lock->release());
+        self::assertTrue($next->isLocked());
+    }
+
+    public function testOtherReleasesAreNotRetried(): void
+    {
+        $store = $this->interceptReleases($this->client(), static fn () => throw new UnavailableException('outage'));
+        $expiring = $store->lock('expiring', 60);
+        $expiring->get();
+        $held = $store->lock('foo');
+        $held->get();
+        $contender = $store->lock('foo');
+        $contender->get();
+        $restored = $store->restoreLock('foo', $held->owner());
+        foreach ([$expiring->release(...), $contender->release(...), $restored->release(...), $held->forceRelease(...)] as $release) {
+            $this->attempts = 0;
+            Thrown::by($release, UnavailableException::class);
+            self::assertSame(1, $this->attempts);
+        }
+    }
+
+    public function testOnlyFirstReleaseIsRetried(): void
+    {
+        $store = $this->interceptReleases(
+            $this->client(),
+            fn () => throw $this->attempts === 1 ? new ProtocolException('permanent') : new UnavailableException('outage'),
+        );
+        $lock = $store->lock('foo');
+        $lock->get();
+        Thrown::by($lock->release(...), ProtocolException::class);
+        Thrown::by($lock->release(...), UnavailableException::class);
+        self::assertSame(2, $this->attempts);
+    }
+
+    public function testRetriesEnd(): void
+    {
+        TestEnvironment::skipInQuickTier();
+        $store = $this->interceptReleases($this->client(), static fn () => throw new UnavailableException('outage'));
+        $lock = $store->lock('foo');
+        $lock->get();
+        Thrown::by($lock->release(...), UnavailableException::class);
+        self::assertGreaterThan(1, $this->attempts);
+        self::assertLessThanOrEqual(151, $this->attempts, 'five retries per second, for 30 s');
+    }
+
+    /** @param \Closure(\Closure): mixed $intercept replaces each release; its argument sends the request */
+    private function interceptReleases(Client $client, \Closure $intercept): CoatcheckStore
+    {
+        $transport = $this->createStub(TransportInterface::class);
+        $transport->method('call')->willReturnCallback(function (string $method, array $params) use ($client, $intercept) {
+            $send = static fn () => $client->call($method, $params);
+            if (!str_ends_with($method, 'release')) {
+                return $send();
+            }
+            $this->attempts++;
+            return $intercept($send);
+        });
+        return new CoatcheckStore(new Client($transport), $this->prefix);
+    }
+}

@@ -132,6 +132,32 @@ final class FaultInjectionTest extends TestCase
         self::assertSame('response 2', $client->get('key'));
     }
 
+    /**
+     * @testWith [true]
+     *           [false]
+     */
+    #[TestWith([true])]
+    #[TestWith([false])]
+    public function testFirstRequestRetriesFailedHandshakeDuringRestart(bool $diesAfterHandshake): void
+    {
+        $this->startServer(static function ($connection, int $count) use ($diesAfterHandshake): ?string {
+            $hello = FakeServer::readHello($connection);
+            $id = FakeServer::readId($connection);
+            if ($count === 0 && $diesAfterHandshake) {
+                fwrite($connection, $hello);
+            }
+            return $count < 2 ? null : $hello . FakeServer::encodeResponse($id, "response $count");
+        }, autoHandshake: false);
+        self::assertSame('response 2', $this->createClient(connectTimeout: 30.0)->get('key'));
+    }
+
+    public function testStopsRetryingFailedHandshakes(): void
+    {
+        $this->startServer(static fn () => null, autoHandshake: false);
+        $exception = Thrown::by(fn () => $this->createClient(connectTimeout: 0.1)->get('key'), ConnectionException::class);
+        self::assertStringContainsString('closed the connection before responding', $exception->getMessage());
+    }
+
     /** The first attempt may have been committed even though the retry is rejected. */
     public function testRejectedRetryHasUnknownOutcome(): void
     {
@@ -344,11 +370,11 @@ final class FaultInjectionTest extends TestCase
         $this->fakeServer = new FakeServer($socket, $serve, $autoHandshake, $maxFrame);
     }
 
-    private function createClient(float $timeout = 5.0): Client
+    private function createClient(float $timeout = 5.0, float $connectTimeout = 0.5): Client
     {
         return Client::connect(
             $this->fakeServer->socket,
-            ['transport' => 'stream', 'timeout' => $timeout, 'connect_timeout' => 0.5],
+            ['transport' => 'stream', 'timeout' => $timeout, 'connect_timeout' => $connectTimeout],
         );
     }
 }

@@ -176,7 +176,7 @@ static bool coat_request_region(coat_connection *conn, int64_t requested_ms)
 
 	coat_batch_begin(&batch, conn, &COAT_G(settings), &err);
 	batch.fail_fast = true;
-	batch.retry_state = COAT_RETRY_EXHAUSTED;
+	batch.was_retried = true; /* so it gets no retry */
 	coat_batch_add(&batch, ZEND_STRL("cache.attach"));
 	if (!coat_batch_execute(&batch) || cache->received_fd < 0) {
 		return false;

@@ -484,30 +484,28 @@ typedef enum {
 	COAT_SEND_FAILED, /* batch->err is set */
 } coat_send_result;
 
-/* Advances retry_state after a lost connection. Returns whether to retry. */
+/* Returns whether to retry after a lost connection. A batch is retried once, but replacing a stale
+ * connection does not count, and neither do failed handshakes while the daemon may be restarting. */
 static bool coat_consume_retry(coat_batch *batch, bool reused, bool handshake_done)
 {
 	bool has_sent = batch->conn->sent > 0;
+	bool was_stale = reused && !has_sent;
 
-	if (batch->response_count > 0 || (has_sent && batch->at_most_once) || batch->retry_state == COAT_RETRY_EXHAUSTED) {
+	if (batch->response_count > 0 || (has_sent && batch->at_most_once)) {
 		return false;
 	}
-	if (batch->retry_state == COAT_RETRY_AWAITING_RESTART) {
+	if (batch->was_retried) {
 		/* The kernel can close a killed daemon's connections before its listener, so a reconnect
 		 * may succeed and then fail during the handshake. */
-		if (handshake_done || coat_now_ms() >= batch->retry_deadline_ms) {
+		bool awaits_restart = !batch->fail_fast && coat_now_ms() < batch->retry_deadline_ms;
+
+		if (handshake_done || !awaits_restart) {
 			return false;
 		}
 		poll(NULL, 0, COAT_RETRY_DELAY_MS);
 		return true;
 	}
-	if (reused && !has_sent) {
-		batch->retry_state = COAT_RETRY_RECONNECTED;
-	} else if (reused || batch->retry_state == COAT_RETRY_RECONNECTED) {
-		batch->retry_state = COAT_RETRY_AWAITING_RESTART;
-	} else {
-		batch->retry_state = COAT_RETRY_EXHAUSTED;
-	}
+	batch->was_retried = !was_stale;
 	batch->retry_deadline_ms = coat_now_ms() + batch->connect_timeout_ms;
 	return true;
 }

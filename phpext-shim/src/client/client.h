@@ -32,14 +32,6 @@ typedef struct {
 	bool has_response;
 } coat_pipeline_slot;
 
-/* Tracks the single retry that a batch gets after losing its connection. */
-typedef enum {
-	COAT_RETRY_UNUSED,
-	COAT_RETRY_RECONNECTED,      /* replaced a stale connection; the retry is still unused */
-	COAT_RETRY_AWAITING_RESTART, /* used on an established connection; failed handshakes are free */
-	COAT_RETRY_EXHAUSTED,
-} coat_retry_state;
-
 typedef struct {
 	coat_connection *conn;
 	coat_error *err;
@@ -72,7 +64,7 @@ typedef struct {
 	coat_error daemon_error; /* why the daemon last refused the whole batch */
 	bool holds_lock;         /* closing the connection could release a lock */
 	bool had_locks;          /* locks may predate this batch, or even this daemon */
-	coat_retry_state retry_state;
+	bool was_retried;        /* has used its single retry after a lost connection */
 } coat_batch;
 
 /* `settings` supplies the timeouts. No PHP code may run before coat_batch_execute(), because it

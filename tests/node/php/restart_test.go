@@ -1,6 +1,7 @@
 package php
 
 import (
+	"encoding/json"
 	"fmt"
 	"os/exec"
 	"strings"
@@ -45,6 +46,42 @@ func TestRestart_LosesNoRequestsOrUpdates(t *testing.T) {
 				"requests of other visitors failed: %v", others.failed)
 			want := fmt.Sprintf(`{"n":%d}`, restarts*(1+waiters))
 			require(t, slow.readSession(t) == want, "session = %s, want %s", slow.readSession(t), want)
+		})
+	}
+}
+
+// The kernel can close a killed daemon's connections before its listener, which then accepts the
+// retries of the waiters.
+func TestKill_WaitersOnNewConnectionsResumeWaiting(t *testing.T) {
+	check.Slow(t)
+	const kills, waiters = 6, 8
+	for _, client := range []string{"extension", "packages"} {
+		t.Run(client, func(t *testing.T) {
+			cfg := leaseConfig(longLease, dataSetting)
+			cfg.workers = 1 + waiters
+			cfg.pool = []string{"pm.max_requests=1"}
+			s := startSite(t, cfg)
+			query := client + "=" + s.copyPackages()
+			failed := 0
+			for range kills {
+				v := s.visitor()
+				first := v.hold("count.php")
+				var queue []<-chan *harness.Response
+				for range waiters {
+					queue = append(queue, v.getAsync("hold_locks.php", query, "name="+v.id))
+				}
+				s.awaitStatus("waiters", waiters)
+				s.Kill()
+				s.Start()
+				first.finish().MustBeOK(t)
+				for _, response := range queue {
+					<-response
+				}
+				var session struct{ N int }
+				harness.Must(t, json.Unmarshal([]byte(v.readSession(t)), &session))
+				failed += 1 + waiters - session.N
+			}
+			require(t, failed == 0, "%d of %d waiters failed", failed, kills*waiters)
 		})
 	}
 }

@@ -35,7 +35,6 @@ final class RequestBatch
     private Deadline $startupDeadline;
     private bool $wasRetried = false;
     private bool $mayHaveExecuted = false;
-    private bool $isReconnecting = false;
 
     /** @var array<int, mixed> results and exceptions by request index */
     private array $responses = [];
@@ -125,21 +124,19 @@ final class RequestBatch
         if ($this->responses !== []) {
             return false;
         }
-        if ($wasReused) {
-            $this->isReconnecting = true;
-            $this->reconnectDeadline = Deadline::in($this->options->connectTimeoutSeconds);
-        }
-        if ($wasReused && !$this->wasSent) {
-            return true;
-        }
         if ($this->wasSent && !$this->isIdempotent) {
             return false;
         }
-        if ($this->wasRetried) {
-            return !$wasEstablished && $this->isReconnecting && !$this->reconnectDeadline->hasExpired();
+        $wasStale = $wasReused && !$this->wasSent;
+        if ($this->wasRetried && !$wasStale) {
+            $awaitsRestart = !$this->options->failsFast && !$this->reconnectDeadline->hasExpired();
+            return !$wasEstablished && $awaitsRestart;
         }
-        $this->mayHaveExecuted = $this->wasSent;
-        $this->wasRetried = true;
+        $this->reconnectDeadline = Deadline::in($this->options->connectTimeoutSeconds);
+        if (!$wasStale) {
+            $this->mayHaveExecuted = $this->wasSent;
+            $this->wasRetried = true;
+        }
         return true;
     }
 

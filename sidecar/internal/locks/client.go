@@ -78,28 +78,18 @@ func (c *Client) Do(ctx context.Context, cmd command.Command) (command.Result, e
 			return c.renewBound(ctx, cmd)
 		}
 	}
-	r, err := c.locker.executeAndNotify(ctx, cmd)
-	if wasExecuted(err) {
-		if token := relinquishedToken(cmd, r); len(token) > 0 {
-			id := holdIDOf(cmd, token)
-			for _, holder := range c.locker.bindings.list(id) {
-				holder.untrackLock(id)
-			}
-		}
-	} else if release, ok := cmd.(*command.LockRelease); ok {
-		id := holdIDOf(cmd, release.Token)
-		for _, holder := range c.locker.bindings.list(id) {
-			holder.stopRenewing(id)
-		}
+	if token := relinquishedToken(cmd); len(token) > 0 {
+		return c.locker.relinquishLock(ctx, cmd, holdIDOf(cmd, token))
 	}
-	return r, err
+	return c.locker.executeAndNotify(ctx, cmd)
 }
 
-// relinquishedToken returns the token whose lock needs no more renewals after cmd, or nil.
-func relinquishedToken(cmd command.Command, r command.Result) []byte {
+// relinquishedToken returns the token whose lock cmd gives up, or nil. Batches contain no such
+// commands.
+func relinquishedToken(cmd command.Command) []byte {
 	switch cmd := cmd.(type) {
 	case *command.SessionCommit:
-		if cmd.Release && (r.Applied || r.Status == command.Refused) {
+		if cmd.Release {
 			return cmd.Token
 		}
 	case *command.SessionRelease:
@@ -110,6 +100,30 @@ func relinquishedToken(cmd command.Command, r command.Result) []byte {
 		return cmd.Token
 	}
 	return nil
+}
+
+// relinquishLock executes a command that gives up the lock id, and stops its renewals.
+func (l *Locker) relinquishLock(ctx context.Context, cmd command.Command, id holdID) (command.Result, error) {
+	l.releases.begin(id)
+	r, err := l.executeAndNotify(ctx, cmd)
+	isCommit := cmd.Op() == command.OpSessionCommit
+	mustResendCommit := isCommit && !r.Applied && r.Status != command.Refused
+	switch {
+	case wasExecuted(err) && !mustResendCommit:
+		for _, holder := range l.bindings.list(id) {
+			holder.untrackLock(id)
+		}
+	case cmd.Op() == command.OpLockRelease:
+		for _, holder := range l.bindings.list(id) {
+			holder.stopRenewing(id)
+		}
+	}
+	// A commit that is applied has proved its lock, even if an earlier attempt has released it.
+	hasReleased := wasExecuted(err) && (command.Unblocks(cmd, r) || isCommit && r.Applied)
+	for _, h := range l.releases.end(id, hasReleased) {
+		l.reportLostLock(h, reasonRenewalRefused)
+	}
+	return r, err
 }
 
 // renewBound renews a named lock and binds it to the client, which may have acquired it over an
@@ -133,7 +147,7 @@ func (c *Client) stopRenewing(id holdID) {
 	defer c.mu.Unlock()
 	if h := c.held[id]; h != nil {
 		c.locker.recordHoldEnd(h)
-		c.held[id] = &heldLock{holdID: id, client: h.client, lease: h.lease, acquiredAt: h.acquiredAt}
+		c.held[h.holdID] = &heldLock{holdID: h.holdID, client: h.client, lease: h.lease, acquiredAt: h.acquiredAt}
 	}
 }
 
@@ -380,10 +394,7 @@ func (c *Client) renewLease(h *heldLock) {
 		c.locker.logRenewalFailure(h.lockID, err)
 	}
 	if r.Status == command.Refused {
-		if c.isTracked(h) { // otherwise it was released during the renewal
-			c.locker.reportLostLock(h, "lease expired or revoked")
-			c.untrackLock(h.holdID)
-		}
+		c.handleRefusedRenewal(h)
 		return
 	}
 	// If the renewal raced with the release, it may have reacquired the session lock.
@@ -396,9 +407,27 @@ func (c *Client) renewLease(h *heldLock) {
 	h.renewAt = time.Now().Add(max(time.Millisecond, next))
 }
 
+const reasonRenewalRefused = "lease expired or revoked"
+
+// handleRefusedRenewal untracks h and reports its loss, unless its holder has released it or is
+// doing so.
+func (c *Client) handleRefusedRenewal(h *heldLock) {
+	// A release untracks its lock before it ends, so under c.mu it cannot pass between these checks.
+	c.mu.Lock()
+	isTracked := c.held[h.holdID] == h
+	isLost := isTracked && !c.locker.releases.addRefused(h)
+	c.mu.Unlock()
+	if isLost {
+		c.locker.reportLostLock(h, reasonRenewalRefused)
+	}
+	if isTracked {
+		c.untrackLock(h.holdID)
+	}
+}
+
 func (l *Locker) logRenewalFailure(id lockID, err error) {
-	l.cfg.Log.Warn("failed to renew lock, retrying",
-		"lock", id.logValue(), "error", err)
+	l.limitedLog.Warn("failed to renew lock, retrying",
+		"lock", id.logValue(), "tenant", id.keyspace.Tenant, "error", err)
 }
 
 // isTracked reports whether h is still renewed.

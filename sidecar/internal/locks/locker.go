@@ -46,6 +46,7 @@ type Locker struct {
 
 	background backgroundTasks
 	bindings   bindings
+	releases   pendingReleases
 	contention *contention.Recorder
 
 	held     atomic.Int64 // number of bound locks of all clients

@@ -19,7 +19,8 @@ readonly cache="${XDG_CACHE_HOME:-$HOME/.cache}/coatcheck"
 
 # The dependencies' services that listen on the network, each as SERVICE:PROGRAM.
 readonly NETWORK_SERVERS='containerd:containerd memcached:memcached mini-httpd:mini_httpd nginx:nginx
-    postgresql:pg_ctlcluster prometheus:prometheus redis-server:redis-server'
+    postgresql:pg_ctlcluster prometheus:prometheus redis-server:redis-server
+    prometheus-redis-exporter:prometheus-redis-exporter'
 
 # Tests replace the root directory in which the system's files are looked up.
 readonly root="${COATCHECK_TEST_ROOT:-}"

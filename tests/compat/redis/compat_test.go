@@ -24,7 +24,8 @@ type serverPair struct {
 
 func newServerPair(t *testing.T, version string) *serverPair {
 	t.Helper()
-	p := &serverPair{t: t, redis: dial(t, harness.StartRedis(t)), coatcheck: dial(t, startEndpoint(t).resp)}
+	redis := harness.StartRedis(t, "--slowlog-log-slower-than", "-1", "--latency-tracking", "no")
+	p := &serverPair{t: t, redis: dial(t, redis), coatcheck: dial(t, startEndpoint(t).resp)}
 	for _, c := range []*client{p.redis, p.coatcheck} {
 		if r := c.Do("HELLO", version); r.Kind == '-' {
 			t.Fatalf("HELLO %s: %v", version, r)
@@ -414,7 +415,7 @@ var cases = map[string]string{
 		client setname {me|"a b"|""}
 		client getname
 		client {foo|id x}
-		config get {save|appendonly|nothing|}
+		config get {save|appendonly|databases|nothing|}
 		config foo
 		hello {4|a|3 foo}
 		auth {secret|default whatever|somebody secret|a b c|}
@@ -424,6 +425,10 @@ var cases = map[string]string{
 		reset
 		client getname
 		ping`,
+	"monitors": `
+		latency {latest|latest x|history|history command|histogram|histogram get set|foo|}
+		slowlog {len|len x|foo|}
+		slowlog get {1|0|-1|-2|x|1 2|}`,
 	"scripts": `
 		script exists $DIGEST
 		evalsha {$DIGEST|short} 1 k token

@@ -41,6 +41,8 @@ const (
 	errGTLT              errorReply = "ERR GT and LT options at the same time are not compatible"
 	errBadProto          errorReply = "NOPROTO unsupported protocol version"
 	errMaxClients        errorReply = "ERR max number of clients reached"
+	errSlowlogCount      errorReply = "ERR count should be greater than or equal to -1"
+	errSlowlogGetArity   errorReply = "ERR unknown subcommand or wrong number of arguments for 'get'. Try SLOWLOG HELP."
 	errNotIntProto       errorReply = "ERR Protocol version is not an integer or out of range"
 )
 

@@ -104,6 +104,10 @@ func runConfigSet(c *conn, _ [][]byte) errorReply {
 	return "UNSUPPORTED CONFIG SET is not supported: edit the daemon's configuration file instead"
 }
 
+// announcedDatabases is Redis's default. SELECT accepts more, but monitoring tools create series for
+// every announced database. They learn of the others from INFO, once those have keys.
+const announcedDatabases = 16
+
 func runConfigGet(c *conn, args [][]byte) errorReply {
 	stats, errReply := c.stats()
 	if errReply != "" {
@@ -111,7 +115,7 @@ func runConfigGet(c *conn, args [][]byte) errorReply {
 	}
 	settings := [][2]string{
 		{"appendonly", "no"},
-		{"databases", fmt.Sprint(databases)},
+		{"databases", fmt.Sprint(announcedDatabases)},
 		{"maxclients", fmt.Sprint(c.maxClients())},
 		{"maxmemory", fmt.Sprint(stats.Limit)},
 		{"maxmemory-policy", c.s.cfg.Eviction},

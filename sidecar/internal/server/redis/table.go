@@ -114,6 +114,8 @@ func connectionCommands() []commandSpec {
 		{name: "evalsha", arity: -3, flags: flagWrite, isRateExempt: isEvalRateExempt, plan: planEval},
 		{name: "script", arity: -2, flags: flagNoMulti, run: runSubcommand},
 		{name: "config", arity: -2, flags: flagNoMulti, run: runSubcommand},
+		{name: "latency", arity: -2, flags: flagNoMulti, run: runSubcommand},
+		{name: "slowlog", arity: -2, flags: flagNoMulti, run: runSubcommand},
 		// If MULTI were throttled, the commands pipelined after it would run unguarded.
 		{name: "multi", arity: 1, flags: flagFast | flagNoQueue | flagRateExempt, run: runMulti},
 		{name: "exec", arity: 1, flags: flagNoQueue | flagRateExempt, run: runExec},
@@ -134,15 +136,20 @@ func subcommands() []commandSpec {
 		{name: "client|setname", arity: 3, run: runSetName},
 		{name: "command|count", arity: 2, run: func(c *conn, _ [][]byte) errorReply { c.w.int(int64(len(c.s.table))); return "" }},
 		// Clients tolerate an empty COMMAND DOCS reply.
-		{name: "command|docs", arity: -2, run: func(c *conn, _ [][]byte) errorReply { c.w.mapHeader(0); return "" }},
+		{name: "command|docs", arity: -2, run: runEmptyMap},
 		{name: "command|info", arity: -2, run: runCommandInfo},
 		{name: "command|list", arity: 2, run: func(c *conn, _ [][]byte) errorReply { c.replyKeys(c.s.names()); return "" }},
 		{name: "config|get", arity: -3, run: runConfigGet},
 		{name: "config|resetstat", arity: 2, run: runOK},
 		{name: "config|set", arity: -2, run: runConfigSet},
+		{name: "latency|histogram", arity: -2, run: runEmptyMap},
+		{name: "latency|history", arity: 3, run: runEmptyArray},
+		{name: "latency|latest", arity: 2, run: runEmptyArray},
 		{name: "script|exists", arity: -3, run: runScriptExists},
 		{name: "script|flush", arity: -2, run: runScriptFlush},
 		{name: "script|load", arity: 3, run: runScriptLoad},
+		{name: "slowlog|get", arity: -2, run: runSlowlogGet},
+		{name: "slowlog|len", arity: 2, run: runSlowlogLen},
 	}
 }
 

@@ -120,17 +120,18 @@ var unsupportedCommands = strings.Fields(`
 	config|rewrite copy debug dump eval_ro evalsha_ro expiretime failover fcall fcall_ro function
 	geoadd geodist geohash geopos georadius georadius_ro georadiusbymember georadiusbymember_ro
 	geosearch geosearchstore getbit getrange hincrbyfloat hrandfield hsetnx hstrlen lastsave
-	latency lcs lindex linsert llen lmove lmpop lolwut lpop lpos lpush lpushx lrange lrem lset ltrim
-	memory migrate module monitor move object pexpiretime pfadd pfcount pfdebug pfmerge pfselftest
-	psubscribe psync publish pubsub punsubscribe readonly readwrite replconf replicaof restore
-	restore-asking role rpop rpoplpush rpush rpushx sadd save scard script|debug script|help
-	script|kill sdiff sdiffstore setbit setrange shutdown sinter sintercard sinterstore sismember
-	slaveof slowlog smembers smismember smove sort sort_ro spop spublish srandmember srem sscan
-	ssubscribe subscribe substr sunion sunionstore sunsubscribe swapdb sync time unsubscribe wait
-	xack xadd xautoclaim xclaim xdel xgroup xinfo xlen xpending xrange xread xreadgroup xrevrange
-	xsetid xtrim zadd zcard zcount zdiff zdiffstore zincrby zinter zintercard zinterstore zlexcount
-	zmpop zmscore zpopmax zpopmin zrandmember zrange zrangebylex zrangebyscore zrangestore zrank
-	zrem zremrangebylex zremrangebyrank zremrangebyscore zrevrange zrevrangebylex zrevrangebyscore
-	zrevrank zscan zscore zunion zunionstore
+	latency|doctor latency|graph latency|help latency|reset lcs lindex linsert llen lmove lmpop
+	lolwut lpop lpos lpush lpushx lrange lrem lset ltrim memory migrate module monitor move object
+	pexpiretime pfadd pfcount pfdebug pfmerge pfselftest psubscribe psync publish pubsub
+	punsubscribe readonly readwrite replconf replicaof restore restore-asking role rpop rpoplpush
+	rpush rpushx sadd save scard script|debug script|help script|kill sdiff sdiffstore setbit
+	setrange shutdown sinter sintercard sinterstore sismember slaveof slowlog|help slowlog|reset
+	smembers smismember smove sort sort_ro spop spublish srandmember srem sscan ssubscribe subscribe
+	substr sunion sunionstore sunsubscribe swapdb sync time unsubscribe wait xack xadd xautoclaim
+	xclaim xdel xgroup xinfo xlen xpending xrange xread xreadgroup xrevrange xsetid xtrim zadd zcard
+	zcount zdiff zdiffstore zincrby zinter zintercard zinterstore zlexcount zmpop zmscore zpopmax
+	zpopmin zrandmember zrange zrangebylex zrangebyscore zrangestore zrank zrem zremrangebylex
+	zremrangebyrank zremrangebyscore zrevrange zrevrangebylex zrevrangebyscore zrevrank zscan zscore
+	zunion zunionstore
 	hexpire hexpireat hgetdel hgetex hpersist hpexpire hpexpireat hpttl hsetex httl msetex waitaof
 `)

@@ -139,6 +139,13 @@ test_crash_loop() {
 
 main_pid() { systemctl show -P MainPID coatcheck.service; }
 
+# assert_nice VALUE checks every thread of the daemon.
+assert_nice() {
+    wait_until coatcheck ping
+    assert_equal "the daemon's nice value" "$(cut -d ' ' -f 19 /proc/"$(main_pid)"/task/*/stat | sort -u)" "$1"
+    log "the daemon runs with the nice value $1"
+}
+
 # assert_reload_fails MESSAGE SED_SCRIPT edits the configuration, and expects a reload to fail with
 # that message and to leave the daemon running. It then reverts the edit.
 assert_reload_fails() {
@@ -320,6 +327,7 @@ case $phase in
         test_import_guide
         test_doctor
         test_crash_loop
+        assert_nice -10
         test_reload
         test_corrupt_journal
         test_backup_guide
@@ -330,6 +338,7 @@ case $phase in
         assert_equal 'the session after a reboot' "$(increment_counter saved)" 43
         assert_logged_in 'after a reboot'
         log 'sessions survive a reboot'
+        assert_nice "$(nice)" # this boot lacks CAP_SYS_NICE
         test_migrating_back
         test_purge
         ;;

@@ -29,12 +29,12 @@ build_upgrade_packages() {
     done
 }
 
-# boot PHASE boots the system, which runs that phase of guest.sh and powers off.
+# boot PHASE [NSPAWN-OPTION...] boots the system, which runs that phase of guest.sh and powers off.
 boot() {
     printf '%s\n' "$1" >"$work/root/test/phase"
     rm -f "$work/root/test/log"
     timeout 600 systemd-nspawn --quiet --boot --directory "$work/root" --private-network --register=no --keep-unit \
-        --console=pipe </dev/null >"$work/console" 2>&1 || true
+        --console=pipe "${@:2}" </dev/null >"$work/console" 2>&1 || true
     cat "$work/root/test/log"
     [[ -e $work/root/test/$1.passed ]] || {
         tail -n 20 "$work/console" >&2
@@ -83,7 +83,7 @@ main() {
     can_boot || die 'systemd-nspawn cannot start a container; COATCHECK_DEB_CHROOT=1 skips the tests that need it'
     boot install
     tests/dist/check-licenses.sh "$work/root/usr/bin/coatcheck" "$work/root/usr/share/doc/coatcheck/copyright"
-    boot reboot
+    boot reboot --drop-capability=CAP_SYS_NICE
     printf 'test-deb: passed\n'
 }
 

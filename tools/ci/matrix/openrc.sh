@@ -63,10 +63,21 @@ restart_with_tenant() {
     await "tenant $1 is served" coatcheck ping --socket "/run/coatcheck/$1.sock"
 }
 
+# assert_nice VALUE checks every thread of the daemon.
+assert_nice() {
+    local pid values
+    await 'the daemon responds' coatcheck ping
+    pid=$(</run/openrc/options/coatcheck/child_pid)
+    values=$(cut -d ' ' -f 19 /proc/"$pid"/task/*/stat | sort -u)
+    [[ $values == "$1" ]] || die "the daemon's threads have the nice values $values, want $1"
+}
+
 isolate_system
 install_package
-rc-service coatcheck start
-await 'the daemon responds' coatcheck ping
+setpriv --bounding-set -sys_nice rc-service coatcheck start || die 'the start without CAP_SYS_NICE failed'
+assert_nice "$(nice)"
+rc-service coatcheck restart
+assert_nice "$(nice -n "$((-10 - $(nice)))" nice)" # -10, if this host permits it
 
 add_tenant shop
 ! output=$(rc-service coatcheck restart 2>&1) || die "the restart succeeded although the daemon is not in the group: $output"

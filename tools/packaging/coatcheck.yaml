@@ -19,7 +19,7 @@ contents:
   - {src: apk/coatcheck.logrotate, dst: /etc/logrotate.d/coatcheck, packager: apk}
 overrides:
   deb:
-    depends: [systemd, passwd]
+    depends: [systemd, passwd, procps] # the unit reloads with /bin/kill
     recommends: [php-coatcheck]
     scripts:
       postinstall: deb/coatcheck.postinst

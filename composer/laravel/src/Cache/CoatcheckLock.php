@@ -9,6 +9,7 @@ use Coatcheck\Client\ClientInterface;
 use Coatcheck\Client\SessionHandle;
 use Coatcheck\Client\Token;
 use Coatcheck\ConnectionException;
+use Coatcheck\Exception;
 use Coatcheck\OutcomeUnknownException;
 use Coatcheck\RefusedException;
 use Coatcheck\TimeoutException;
@@ -26,8 +27,8 @@ use Illuminate\Contracts\Cache\LockTimeoutException;
  */
 final class CoatcheckLock extends Lock
 {
-    private const RELEASE_RETRY_SECONDS = 30;
-    private const RELEASE_RETRY_DELAY_MICROSECONDS = 200_000;
+    private const MAX_RETRY_SECONDS = 30;
+    private const RETRY_DELAY_MICROSECONDS = 200_000;
 
     /**
      * Identifies the current acquisition to the daemon. It is retained only while the outcome is
@@ -35,8 +36,11 @@ final class CoatcheckLock extends Lock
      */
     private ?string $acquisitionToken = null;
 
-    /** The token with which this object acquired the lock without expiry, until the first release(). */
-    private ?string $permanentHoldToken = null;
+    /** The token with which this object acquired the lock, until the first release(). */
+    private ?string $holdToken = null;
+
+    /** Whether this object has last acquired or refreshed the lock without expiry. */
+    private bool $isPermanent = false;
 
     /** The owner in the form that the daemon accepts. */
     private readonly string $ownerToken;
@@ -66,7 +70,7 @@ final class CoatcheckLock extends Lock
         return str_starts_with($name, $prefix) ? $prefix . SessionHandle::of(substr($name, strlen($prefix))) : $name;
     }
 
-    /** @throws \Coatcheck\Exception if the request fails */
+    /** @throws Exception if the request fails */
     public function acquire()
     {
         return $this->acquireWithin(0.0);
@@ -80,7 +84,7 @@ final class CoatcheckLock extends Lock
      * @return mixed the callback's result, or true without a callback
      *
      * @throws LockTimeoutException if the wait times out
-     * @throws \Coatcheck\Exception if the request fails
+     * @throws Exception if the request fails
      */
     public function block($seconds, $callback = null)
     {
@@ -98,37 +102,32 @@ final class CoatcheckLock extends Lock
     }
 
     /**
-     * If this object acquired the lock without expiry, nothing else would ever free it, so the first
-     * call retries for up to 30 s during an outage. Other calls do not, or they would fill the pool.
+     * If this object holds the lock without expiry, the first call retries for up to 30 s during an outage.
      *
      * @return bool false when this owner no longer holds the lock, because it was released or has
      *     expired
      *
-     * @throws \Coatcheck\Exception if the request fails
+     * @throws Exception if the request fails
      */
     public function release()
     {
-        $retryToken = $this->permanentHoldToken;
-        $this->permanentHoldToken = null;
-        $deadlineNs = hrtime(true) + self::RELEASE_RETRY_SECONDS * 1_000_000_000;
-        $token = $this->ownerToken;
-        $mayHaveReleased = false;
-        while (true) {
-            try {
-                return $this->client->releaseLock($this->name, $token, $this->bucket) || $mayHaveReleased;
-            } catch (ConnectionException | OutcomeUnknownException | TimeoutException | UnavailableException $e) {
-                if ($retryToken === null || hrtime(true) >= $deadlineNs) {
-                    throw $e;
-                }
-                $mayHaveReleased = $mayHaveReleased || $e->isOutcomeUnknown();
+        $retryToken = $this->isPermanent ? $this->holdToken : null;
+        $this->holdToken = null;
+        try {
+            return $this->client->releaseLock($this->name, $this->ownerToken, $this->bucket);
+        } catch (Exception $failure) {
+            if ($retryToken === null || !self::isTransient($failure)) {
+                throw $failure;
             }
-            // By now, another process may have acquired the lock with the same owner.
-            $token = $retryToken;
-            usleep(self::RELEASE_RETRY_DELAY_MICROSECONDS);
         }
+        // By now, another process may have acquired the lock with the same owner, but not with this token.
+        return self::retryDuringOutage(
+            $failure,
+            fn (bool $mayHaveReleased) => $this->client->releaseLock($this->name, $retryToken, $this->bucket) || $mayHaveReleased,
+        );
     }
 
-    /** @throws \Coatcheck\Exception if the request fails */
+    /** @throws Exception if the request fails */
     public function forceRelease()
     {
         $this->client->forceReleaseLock($this->name, $this->bucket);
@@ -140,26 +139,27 @@ final class CoatcheckLock extends Lock
      * @param int|float|null $seconds defaults to the original TTL; 0 for no expiry
      * @return bool false when this owner no longer holds the lock
      *
-     * @throws \Coatcheck\Exception if the request fails
+     * @throws Exception if the request fails
      */
     public function refresh($seconds = null)
     {
         try {
             $lease = Arguments::toLeaseSeconds($seconds ?? $this->seconds);
             $this->client->renewLock($this->name, $this->ownerToken, $lease, $this->bucket);
+            $this->isPermanent = $lease === null;
             return true;
         } catch (RefusedException) {
             return false;
         }
     }
 
-    /** @throws \Coatcheck\Exception if the request fails */
+    /** @throws Exception if the request fails */
     public function isLocked(): bool
     {
         return $this->client->lockInfo($this->name, '', $this->bucket) !== null;
     }
 
-    /** @throws \Coatcheck\Exception if the request fails */
+    /** @throws Exception if the request fails */
     public function isOwnedByCurrentProcess()
     {
         return $this->isOwnedBy($this->owner);
@@ -168,7 +168,7 @@ final class CoatcheckLock extends Lock
     /**
      * @param string|null $owner null to check whether the lock is free
      *
-     * @throws \Coatcheck\Exception if the request fails
+     * @throws Exception if the request fails
      */
     public function isOwnedBy($owner)
     {
@@ -191,26 +191,62 @@ final class CoatcheckLock extends Lock
 
     private function acquireWithin(float $waitSeconds): bool
     {
-        $this->acquisitionToken ??= Token::random();
+        $token = $this->acquisitionToken ??= Token::random();
         $leaseSeconds = Arguments::toLeaseSeconds($this->seconds);
+        $attempt = fn () => $this->requestLock($token, $leaseSeconds, $waitSeconds);
         try {
-            $this->client->acquireLock(
-                $this->name,
-                $this->acquisitionToken,
-                $leaseSeconds,
-                $waitSeconds,
-                bucket: $this->bucket,
-                owner: $this->ownerToken,
-            );
-            $isAcquired = true;
-        } catch (BusyException) {
-            $isAcquired = false;
+            $isAcquired = $attempt();
+        } catch (OutcomeUnknownException $failure) {
+            // The lock may have been granted, and the caller would not release it.
+            $isAcquired = $leaseSeconds === null ? self::retryDuringOutage($failure, $attempt) : throw $failure;
         }
-        if ($isAcquired && $leaseSeconds === null) {
-            $this->permanentHoldToken = $this->acquisitionToken;
+        if ($isAcquired) {
+            $this->holdToken = $token;
+            $this->isPermanent = $leaseSeconds === null;
         }
         $this->acquisitionToken = null;
         return $isAcquired;
+    }
+
+    private function requestLock(string $token, ?float $leaseSeconds, float $waitSeconds): bool
+    {
+        try {
+            $this->client->acquireLock($this->name, $token, $leaseSeconds, $waitSeconds, bucket: $this->bucket, owner: $this->ownerToken);
+            return true;
+        } catch (BusyException) {
+            return false;
+        }
+    }
+
+    /**
+     * Retries a request whose failure may leave a lock without expiry held, which nothing else would
+     * ever free. No other request may be retried, or new ones would fill the pool during an outage.
+     *
+     * @param \Closure(bool): bool $attempt is told whether an earlier attempt may have taken effect
+     *
+     * @throws Exception if the outage lasts, or if an attempt fails for another reason
+     */
+    private static function retryDuringOutage(Exception $failure, \Closure $attempt): bool
+    {
+        $deadlineNs = hrtime(true) + self::MAX_RETRY_SECONDS * 1_000_000_000;
+        while (hrtime(true) < $deadlineNs) {
+            usleep(self::RETRY_DELAY_MICROSECONDS);
+            try {
+                return $attempt($failure->isOutcomeUnknown());
+            } catch (Exception $e) {
+                if (!self::isTransient($e)) {
+                    throw $e;
+                }
+                $failure = $failure->isOutcomeUnknown() ? $failure : $e;
+            }
+        }
+        throw $failure;
+    }
+
+    private static function isTransient(Exception $e): bool
+    {
+        return $e instanceof ConnectionException || $e instanceof OutcomeUnknownException
+            || $e instanceof TimeoutException || $e instanceof UnavailableException;
     }
 
     private function isHeldBy(string $owner): bool

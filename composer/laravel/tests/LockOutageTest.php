@@ -24,9 +24,9 @@ use Illuminate\Queue\Middleware\WithoutOverlapping;
 use PHPUnit\Framework\Attributes\DataProvider;
 
 /**
- * Tests which releases are retried during an outage.
+ * Tests that an outage leaves no lock held for ever, and which requests are retried for that.
  */
-final class LockReleaseTest extends LaravelTestCase
+final class LockOutageTest extends LaravelTestCase
 {
     private int $attempts = 0;
 
@@ -83,7 +83,7 @@ final class LockReleaseTest extends LaravelTestCase
                 return $response;
             }
             self::assertTrue($next->get());
-            throw ExceptionFactory::create(OutcomeUnknownException::class, 'lost response', outcomeUnknown: true);
+            throw self::createLostResponse();
         });
         $lock = $store->lock('foo', 0, 'shared owner');
         $lock->get();
@@ -121,6 +121,51 @@ final class LockReleaseTest extends LaravelTestCase
         self::assertSame(2, $this->attempts);
     }
 
+    public function testHolderRetriesReleaseAfterRemovingTheExpiry(): void
+    {
+        $store = $this->interceptReleases(
+            $this->client(),
+            fn (\Closure $send) => $this->attempts === 1 ? throw new UnavailableException('outage') : $send(),
+        );
+        $lock = $store->lock('foo', 60);
+        $lock->get();
+        $lock->refresh(0);
+        self::assertTrue($lock->release());
+        self::assertFalse($lock->isLocked());
+    }
+
+    public function testJobRunsAfterItsAcquisitionHadAnUnknownOutcome(): void
+    {
+        $store = $this->intercept('acquire', $this->client(), function (\Closure $send) {
+            if ($this->attempts === 2) {
+                throw new UnavailableException('no quorum');
+            }
+            $response = $send();
+            return $this->attempts === 1 ? throw self::createLostResponse() : $response;
+        });
+        $this->app->instance(RepositoryContract::class, new Repository($store));
+        $job = new UniqueJob('order-1');
+        $middleware = new WithoutOverlapping('order-1');
+        $runs = 0;
+
+        $middleware->handle($job, static function () use (&$runs) {
+            $runs++;
+        });
+
+        self::assertSame(1, $runs);
+        self::assertFalse($store->lock($middleware->getLockKey($job))->isLocked());
+    }
+
+    public function testOtherAcquisitionsAreNotRetried(): void
+    {
+        foreach ([60 => self::createLostResponse(), 0 => new UnavailableException('no quorum')] as $seconds => $failure) {
+            $this->attempts = 0;
+            $store = $this->intercept('acquire', $this->client(), static fn () => throw $failure);
+            Thrown::by($store->lock('foo', $seconds)->get(...), $failure::class);
+            self::assertSame(1, $this->attempts);
+        }
+    }
+
     public function testRetriesEnd(): void
     {
         TestEnvironment::skipInQuickTier();
@@ -132,13 +177,26 @@ final class LockReleaseTest extends LaravelTestCase
         self::assertLessThanOrEqual(151, $this->attempts, 'five retries per second, for 30 s');
     }
 
-    /** @param \Closure(\Closure): mixed $intercept replaces each release; its argument sends the request */
+    private static function createLostResponse(): \Throwable
+    {
+        return ExceptionFactory::create(OutcomeUnknownException::class, 'lost response', outcomeUnknown: true);
+    }
+
     private function interceptReleases(Client $client, \Closure $intercept): CoatcheckStore
     {
+        return $this->intercept('release', $client, $intercept);
+    }
+
+    /**
+     * @param string $action the end of the names of the methods to intercept
+     * @param \Closure(\Closure): mixed $intercept replaces each such request; its argument sends it
+     */
+    private function intercept(string $action, Client $client, \Closure $intercept): CoatcheckStore
+    {
         $transport = $this->createStub(TransportInterface::class);
-        $transport->method('call')->willReturnCallback(function (string $method, array $params) use ($client, $intercept) {
+        $transport->method('call')->willReturnCallback(function (string $method, array $params) use ($action, $client, $intercept) {
             $send = static fn () => $client->call($method, $params);
-            if (!str_ends_with($method, 'release')) {
+            if (!str_ends_with($method, $action)) {
                 return $send();
             }
             $this->attempts++;

@@ -17,7 +17,7 @@ import (
 var layers = [][]string{
 	{"platform", "loglimit", "admission", "store/record", "cluster/replica/replicapb"},
 	{"command", "clock", "session/phpsession", "fsutil"},
-	{"status"},
+	{"status", "store/container"},
 	{"wire", "store", "contention", "session", "tenant", "nearcache", "command/commandtest", "cluster/membership", "fsutil/faultfs"},
 	{"client", "client/protocoltest", "locks/liveness", "journal"},
 	{"cluster/transport", "cluster/routing", "cluster/readlease"},
@@ -42,7 +42,7 @@ var restrictedModules = map[string]string{
 // Pure packages are deterministic: they perform no I/O, start no goroutines, and take time and
 // randomness as inputs.
 var (
-	pure         = []string{"store", "wire", "cluster/readlease", "contention"}
+	pure         = []string{"store", "store/container", "wire", "cluster/readlease", "contention"}
 	impureImport = regexp.MustCompile(`^(os|net|log|syscall|context|math/rand|crypto/rand)(/|$)`)
 	impureCode   = regexp.MustCompile(`\btime\.(Now|Since|Until|After|AfterFunc|Tick|NewTimer|NewTicker|Sleep)\b|\w "time"|(?m)^\s*go \w`)
 )

@@ -1,9 +1,8 @@
 package store
 
 import (
-	"container/heap"
-
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
+	"github.com/coatcheck/coatcheck/sidecar/internal/store/container"
 )
 
 // expirable is an element of a deadlineHeap.
@@ -14,8 +13,8 @@ type expirable interface {
 
 // deadline is embedded in entries to track their expiry time and heap position.
 type deadline struct {
-	dueAt int64 // Unix ms; 0 means never
-	index int   // 1-based heap index; 0 if not in the heap
+	dueAt int64  // Unix ms; 0 means never
+	place uint32 // in its deadlineHeap
 }
 
 func (d *deadline) expiry() *deadline { return d }
@@ -26,43 +25,23 @@ func (d *deadline) expired(now int64) bool { return d.dueAt != 0 && d.dueAt <= n
 // it.
 type deadlineHeap []expirable
 
-func (h deadlineHeap) Len() int           { return len(h) }
-func (h deadlineHeap) Less(i, j int) bool { return h[i].expiry().dueAt < h[j].expiry().dueAt }
+type byDeadline struct{}
 
-func (h deadlineHeap) Swap(i, j int) {
-	h[i], h[j] = h[j], h[i]
-	h[i].expiry().index, h[j].expiry().index = i+1, j+1
-}
-
-func (h *deadlineHeap) Push(element any) {
-	entry := element.(expirable)
-	*h = append(*h, entry)
-	entry.expiry().index = len(*h)
-}
-
-func (h *deadlineHeap) Pop() any {
-	last := len(*h) - 1
-	entry := (*h)[last]
-	(*h)[last] = nil
-	*h = shrinkSlice((*h)[:last])
-	entry.expiry().index = 0
-	return entry
-}
+func (byDeadline) Priority(entry expirable) int64 { return entry.expiry().dueAt }
+func (byDeadline) Place(entry expirable) *uint32  { return &entry.expiry().place }
 
 // schedule sets the time at which entry expires; 0 means never.
 func (h *deadlineHeap) schedule(entry expirable, at int64) {
 	d := entry.expiry()
-	previous := d.dueAt
+	if at == d.dueAt {
+		return
+	}
 	d.dueAt = at
-	switch {
-	case at == 0 && d.index != 0:
-		d.dueAt = previous
-		heap.Remove(h, d.index-1)
-		d.dueAt = 0
-	case at != 0 && d.index == 0:
-		heap.Push(h, entry)
-	case at != previous:
-		heap.Fix(h, d.index-1)
+	entries := (*container.Heap[expirable, byDeadline])(h)
+	if at == 0 {
+		entries.Remove(entry)
+	} else {
+		entries.Update(entry)
 	}
 }
 

@@ -1,10 +1,10 @@
 package store
 
 import (
-	"container/heap"
 	"math"
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
+	"github.com/coatcheck/coatcheck/sidecar/internal/store/container"
 )
 
 // sessionClass returns the class of an entry with the given properties.
@@ -36,37 +36,19 @@ func (sess *session) usedUntil() int64 {
 
 // lruHeap is a min-heap of the sessions of one class and shard, by usedUntil. Unlike a list, it
 // can be restored from a snapshot in any order.
-type lruHeap []*session
+type lruHeap = container.Heap[*session, byUse]
 
-func (h lruHeap) Len() int           { return len(h) }
-func (h lruHeap) Less(i, j int) bool { return h[i].usedUntil() < h[j].usedUntil() }
+type byUse struct{}
 
-func (h lruHeap) Swap(i, j int) {
-	h[i], h[j] = h[j], h[i]
-	h[i].lruIndex, h[j].lruIndex = uint32(i+1), uint32(j+1)
-}
-
-func (h *lruHeap) Push(element any) {
-	sess := element.(*session)
-	*h = append(*h, sess)
-	sess.lruIndex = uint32(len(*h))
-}
-
-func (h *lruHeap) Pop() any {
-	last := len(*h) - 1
-	sess := (*h)[last]
-	(*h)[last] = nil
-	*h = shrinkSlice((*h)[:last])
-	sess.lruIndex = 0
-	return sess
-}
+func (byUse) Priority(sess *session) int64 { return sess.usedUntil() }
+func (byUse) Place(sess *session) *uint32  { return &sess.lruIndex }
 
 // chargeSession sets the memory that is charged for a session, and updates its class and its
 // position in the eviction order. A cost of 0 means that the entry is being dropped.
 func (sh *shard) chargeSession(sess *session, cost int64) {
 	class := sess.classify()
 	if sess.lruIndex != 0 && (cost == 0 || class != sess.class) {
-		heap.Remove(&sh.lru[sess.class], int(sess.lruIndex-1))
+		sh.lru[sess.class].Remove(sess)
 		sh.chargeClass(sess.class, -int64(sess.cost))
 		sess.cost = 0
 		sh.publishOldest(sess.class)
@@ -77,11 +59,7 @@ func (sh *shard) chargeSession(sess *session, cost int64) {
 	sh.chargeClass(class, cost-int64(sess.cost))
 	sess.class = class
 	sess.cost = uint32(cost)
-	if sess.lruIndex == 0 {
-		heap.Push(&sh.lru[class], sess)
-	} else {
-		heap.Fix(&sh.lru[class], int(sess.lruIndex-1))
-	}
+	sh.lru[class].Update(sess)
 	sh.publishOldest(class)
 }
 

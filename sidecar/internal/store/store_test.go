@@ -116,8 +116,8 @@ func (fx *fixture) assertInvariants() {
 	check := func(h deadlineHeap, name string) {
 		for i, p := range h {
 			due := p.expiry()
-			if due.index != i+1 || due.dueAt == 0 {
-				fx.t.Fatalf("%s: heap entry %d has index %d and deadline %d", name, i, due.index-1, due.dueAt)
+			if int(due.place) != i+1 || due.dueAt == 0 {
+				fx.t.Fatalf("%s: heap entry %d has index %d and deadline %d", name, i, due.place-1, due.dueAt)
 			}
 			if i > 0 && h[(i-1)/2].expiry().dueAt > due.dueAt {
 				fx.t.Fatalf("%s: heap entry %d expires before its parent", name, i)

@@ -1,7 +1,5 @@
 package command
 
-import "cmp"
-
 // Dump returns a page of the store records that recreate one shard, for backup and export. An entry
 // that exists throughout an iteration is returned exactly once. The leader keeps no state between
 // pages, so it may change.
@@ -48,12 +46,6 @@ type DumpCursor struct {
 	Key    string `cbor:"4,keyasint,omitzero"`
 	// Element is the next hash field or lock holder, if the previous page ended inside the entry.
 	Element string `cbor:"5,keyasint,omitzero"`
-}
-
-// Compare orders the entries of two cursors. It ignores Element.
-func (c DumpCursor) Compare(other DumpCursor) int {
-	return cmp.Or(cmp.Compare(c.Tenant, other.Tenant), cmp.Compare(c.Kind, other.Kind),
-		cmp.Compare(c.Bucket, other.Bucket), cmp.Compare(c.Key, other.Key))
 }
 
 // NextPage turns an executed Dump into the request for the following page, which is in the next

@@ -26,16 +26,16 @@ func (s *Store) Checksum(shard int, report func(checksum uint64)) {
 	defer unlock()
 	var c checksummer
 	for _, sh := range locked {
-		for _, ks := range sh.keyspaces {
-			for _, sess := range ks.sessions {
+		for ks := range sh.keyspaces.All() {
+			for sess := range ks.sessions.All() {
 				c.addSession(sess)
 			}
-			for _, l := range ks.locks {
+			for l := range ks.locks.All() {
 				c.addLock(l)
 			}
 		}
-		for _, bucket := range sh.buckets {
-			for _, v := range bucket.values {
+		for bucket := range sh.buckets.All() {
+			for v := range bucket.values.All() {
 				c.addValue(v)
 			}
 		}

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
+	"github.com/coatcheck/coatcheck/sidecar/internal/store/container"
 )
 
 // The values of command.DumpCursor.Kind, in the order of a dump. They are sent between nodes.
@@ -18,14 +19,11 @@ const (
 	dumpShardState
 )
 
-// maxDumpEntries limits the entries of one tenant in a page, and thus the memory for sorting them.
-const maxDumpEntries = 8192
-
 // MarkEncrypted declares that the store's records are encrypted at rest. Dumps report this, so that
 // a backup through another node is not written in plaintext. Call it before using the store.
 func (s *Store) MarkEncrypted() { s.encrypted = true }
 
-// dump returns the entries of a shard in the order of their cursors, which is the same on every
+// dump returns the entries of a shard in the order of its indexes, which is the same on every
 // replica. Like Snapshot, it ignores the time and includes expired entries.
 func (s *Store) dump(c *command.Dump) command.Result {
 	c.Response.Encrypted = s.encrypted
@@ -53,31 +51,67 @@ func (s *Store) dump(c *command.Dump) command.Result {
 type dumper struct {
 	walker
 	request *command.Dump
+	start   command.DumpCursor // where the page starts in the current tenant; zero means at its beginning
 	scratch []byte
 }
 
 // dumpTenant adds the entries of the locked shard. It returns false if the page ends before they do,
 // or if the command was canceled.
 func (d *dumper) dumpTenant() bool {
-	entries, ok := d.selectEntries()
-	if !ok {
+	d.start = command.DumpCursor{}
+	if d.request.Cursor.Tenant == d.tenant.name {
+		d.start = d.request.Cursor
+		if !d.visit(d.start) { // even if it has been removed: see dumpValue
+			return false
+		}
+	}
+	if !dumpKind(d, dumpSession, &d.keyspaces, func(ks *keyspace) *container.Index[*session] { return &ks.sessions }) {
 		return false
 	}
-	response := &d.request.Response
-	for i, entry := range entries {
-		if d.isFull(0) || i == maxDumpEntries {
-			response.Cursor = entry
-			return false
+	if d.request.SessionsOnly || d.start.Kind == dumpShardState {
+		return true
+	}
+	return dumpKind(d, dumpLock, &d.keyspaces, func(ks *keyspace) *container.Index[*lock] { return &ks.locks }) &&
+		dumpKind(d, dumpValue, &d.buckets, func(b *bucket) *container.Index[*value] { return &b.values }) &&
+		d.visit(command.DumpCursor{Tenant: d.tenant.name, Kind: dumpShardState})
+}
+
+// dumpKind adds the entries of one kind that follow d.start, and reports whether the page continues.
+func dumpKind[B, E container.Keyed](d *dumper, kind uint8, buckets *container.Index[B], entriesOf func(B) *container.Index[E]) bool {
+	if kind < d.start.Kind {
+		return true
+	}
+	isResumed := kind == d.start.Kind
+	remaining := buckets.All()
+	if isResumed {
+		remaining = buckets.From(command.Position(d.start.Bucket), d.start.Bucket)
+	}
+	for b := range remaining {
+		entries := entriesOf(b).All()
+		if isResumed && b.IndexKey() == d.start.Bucket {
+			entries = entriesOf(b).After(d.start.Key)
 		}
-		if entry.Element = d.dumpEntry(entry); entry.Element != "" {
-			response.Cursor = entry
-			return false
-		}
-		if !d.advance() {
-			return false
+		for entry := range entries {
+			if !d.visit(command.DumpCursor{Tenant: d.tenant.name, Kind: kind, Bucket: b.IndexKey(), Key: entry.IndexKey()}) {
+				return false
+			}
 		}
 	}
 	return true
+}
+
+// visit adds an entry, or as much of it as fits, and reports whether the page continues.
+func (d *dumper) visit(entry command.DumpCursor) bool {
+	if d.isFull(0) {
+		d.request.Response.Cursor = entry
+		return false
+	}
+	entry.Element = d.dumpEntry(entry)
+	if entry.Element != "" {
+		d.request.Response.Cursor = entry
+		return false
+	}
+	return d.advance()
 }
 
 // isFull reports whether the page ends after pending more bytes. An empty page never does.
@@ -85,72 +119,13 @@ func (d *dumper) isFull(pending int) bool {
 	return len(d.request.Response.Records)+pending >= max(1, d.request.PageBytes)
 }
 
-// selectEntries returns the shard's next entries in order: all of them, or more than
-// maxDumpEntries. ok is false if the command was canceled.
-func (d *dumper) selectEntries() (entries []command.DumpCursor, ok bool) {
-	from := d.request.Cursor
-	if from.Tenant == d.tenant.name {
-		entries = append(entries, from) // even if it has been removed: see dumpValue
-	}
-	sortAndTruncate := func() {
-		d.pause()
-		defer d.resume()
-		slices.SortFunc(entries, command.DumpCursor.Compare)
-		entries = entries[:min(len(entries), maxDumpEntries+1)]
-	}
-	end := command.DumpCursor{Tenant: d.tenant.name, Kind: dumpShardState + 1}
-	ok = d.forEachEntry(func(kind uint8, bucket, key string) bool {
-		entry := command.DumpCursor{Tenant: d.tenant.name, Kind: kind, Bucket: bucket, Key: key}
-		if entry.Compare(from) > 0 && entry.Compare(end) < 0 {
-			entries = append(entries, entry)
-		}
-		if len(entries) == 2*maxDumpEntries {
-			sortAndTruncate()
-			end = entries[maxDumpEntries]
-		}
-		return d.advance()
-	})
-	sortAndTruncate()
-	return entries, ok
-}
-
-// forEachEntry visits the entries that the request covers, and returns false if visit does. An entry
-// that is removed and recreated meanwhile may be visited twice, which replay tolerates.
-func (d *dumper) forEachEntry(visit func(kind uint8, bucket, key string) bool) bool {
-	for bucket, ks := range d.keyspaces {
-		for id := range ks.sessions {
-			if !visit(dumpSession, bucket, id) {
-				return false
-			}
-		}
-	}
-	if d.request.SessionsOnly {
-		return true
-	}
-	for bucket, ks := range d.keyspaces {
-		for name := range ks.locks {
-			if !visit(dumpLock, bucket, name) {
-				return false
-			}
-		}
-	}
-	for bucket, b := range d.buckets {
-		for key := range b.values {
-			if !visit(dumpValue, bucket, key) {
-				return false
-			}
-		}
-	}
-	return visit(dumpShardState, "", "")
-}
-
 // dumpEntry adds the current state of an entry. If only a part fits, it returns the next element.
 func (d *dumper) dumpEntry(entry command.DumpCursor) (next string) {
 	h := command.ForKey(command.Keyspace{Tenant: entry.Tenant, Bucket: entry.Bucket}, bytesOf(entry.Key))
 	switch entry.Kind {
 	case dumpSession:
-		if ks := d.lookupKeyspace(&h); ks != nil && ks.sessions[entry.Key] != nil {
-			d.addRecord(ks.sessions[entry.Key].record(true))
+		if sess := d.peekSession(&h); sess != nil {
+			d.addRecord(sess.record(true))
 		}
 	case dumpLock:
 		if l := d.peekLock(&h); l != nil {

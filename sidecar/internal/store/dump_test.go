@@ -81,13 +81,13 @@ func TestDump_BoundsPagesOfLargeEntries(t *testing.T) {
 
 func TestDump_ReturnsStableKeysOnceWhileOthersChange(t *testing.T) {
 	fx, copied := newFixture(t), newStore()
-	keys := keysInShard(2*maxDumpEntries + 600)
+	keys := keysInShard(17_000)
 	stable, changing := keys[100:], keys[:100]
 	for _, key := range stable {
 		fx.set(key, "v", 0)
 	}
 	yields, records := 0, 0
-	c := &command.Dump{PageBytes: 1 << 30}
+	c := &command.Dump{PageBytes: 100 << 10}
 	c.Yield = func() bool { // would deadlock if the shard were locked
 		yields++
 		fx.set(changing[yields%len(changing)], "v", 0)
@@ -95,10 +95,7 @@ func TestDump_ReturnsStableKeysOnceWhileOthersChange(t *testing.T) {
 		return true
 	}
 	for ; c.Shard == 0; c.NextPage() {
-		n := copyPage(t, fx.store, copied, c)
-		if records += n; n > maxDumpEntries {
-			t.Errorf("a page has %d records", n)
-		}
+		records += copyPage(t, fx.store, copied, c)
 	}
 	if yields == 0 || records > len(keys)+1 {
 		t.Errorf("%d records of %d keys, with %d yields", records, len(keys), yields)

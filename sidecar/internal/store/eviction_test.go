@@ -104,8 +104,8 @@ func (fx *fixture) assertPercent(name string, low, high int64, classes ...comman
 func (sh *shard) assertEvictionIndexes(t testing.TB) {
 	t.Helper()
 	var bytes [command.MemoryClassCount]int64
-	for _, ks := range sh.keyspaces {
-		for _, sess := range ks.sessions {
+	for ks := range sh.keyspaces.All() {
+		for sess := range ks.sessions.All() {
 			if sess.class != sess.classify() || sh.lru[sess.class][sess.lruIndex-1] != sess {
 				t.Fatalf("session %s is misplaced: class %d, want %d", sess.key, sess.class, sess.classify())
 			}
@@ -114,7 +114,7 @@ func (sh *shard) assertEvictionIndexes(t testing.TB) {
 			}
 			bytes[sess.class] += int64(sess.cost)
 		}
-		for _, l := range ks.locks {
+		for l := range ks.locks.All() {
 			bytes[command.NamedLocks] += l.charged
 		}
 	}

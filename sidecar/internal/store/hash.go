@@ -31,7 +31,7 @@ func newFields() *fields {
 }
 
 // fieldKey returns a search key for the field named b. It aliases b.
-func fieldKey(b []byte) field { return field{name: unsafe.String(unsafe.SliceData(b), len(b))} }
+func fieldKey(b []byte) field { return field{name: stringOf(b)} }
 
 // Memory overhead of a hash, in bytes. The root node grows by doubling; once it splits, nodes are
 // typically half full.

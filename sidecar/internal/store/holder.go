@@ -38,6 +38,9 @@ func (h *lockHolder) weight() uint64 { return 1 + h.extraSlots }
 // bytesOf returns the bytes of s without copying. They must not be modified.
 func bytesOf(s string) []byte { return unsafe.Slice(unsafe.StringData(s), len(s)) }
 
+// stringOf returns b as a string without copying. It must not be retained, because b may change.
+func stringOf(b []byte) string { return unsafe.String(unsafe.SliceData(b), len(b)) }
+
 // active reports whether the lock is held at now. h may be nil.
 func (h *lockHolder) active(now int64) bool {
 	return h != nil && (h.expiresAt == 0 || now < h.expiresAt)

@@ -1,6 +1,10 @@
 package store
 
-import "unsafe"
+import (
+	"unsafe"
+
+	"github.com/coatcheck/coatcheck/sidecar/internal/store/container"
+)
 
 // label indexes the sessions that share an application-defined tag, typically a user ID. Invariant:
 // every labeled session has data.
@@ -8,6 +12,9 @@ type label struct {
 	text     string
 	sessions []*session // never empty
 }
+
+// IndexKey implements container.Keyed.
+func (l *label) IndexKey() string { return l.text }
 
 // setLabel replaces the session's label. An empty string removes it.
 func (sess *session) setLabel(text string) {
@@ -18,13 +25,10 @@ func (sess *session) setLabel(text string) {
 	if text == "" {
 		return
 	}
-	l := sess.keyspace.labels[text]
+	l := sess.keyspace.labels.Get(text)
 	if l == nil {
-		if sess.keyspace.labels == nil {
-			sess.keyspace.labels = make(map[string]*label)
-		}
 		l = &label{text: text}
-		sess.keyspace.labels[text] = l
+		sess.keyspace.labels.Insert(l)
 	}
 	sess.label = l
 	sess.labelIndex = uint32(len(l.sessions))
@@ -40,9 +44,9 @@ func (sess *session) removeLabel() {
 	l.sessions[sess.labelIndex] = last
 	last.labelIndex = sess.labelIndex
 	l.sessions[len(l.sessions)-1] = nil
-	l.sessions = shrinkSlice(l.sessions[:len(l.sessions)-1])
+	l.sessions = container.Shrink(l.sessions[:len(l.sessions)-1])
 	if len(l.sessions) == 0 {
-		delete(sess.keyspace.labels, l.text)
+		sess.keyspace.labels.Remove(l)
 	}
 	sess.label = nil
 }
@@ -54,8 +58,8 @@ func (sess *session) labelText() string {
 	return sess.label.text
 }
 
-// labelOverhead covers the label struct, its map slot and a one-element session list.
-const labelOverhead = int64(unsafe.Sizeof(label{})) + mapSlot + 16
+// labelOverhead covers the label struct, its index slot and a one-element session list.
+const labelOverhead = int64(unsafe.Sizeof(label{})) + indexSlot + 16
 
 // labelCost returns the memory usage of a session's label. Sessions with the same label are usually
 // in different shards, so each is charged for the whole label.

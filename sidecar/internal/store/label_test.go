@@ -13,16 +13,16 @@ import (
 func (ks *keyspace) assertLabelIndex(t testing.TB) {
 	t.Helper()
 	labeled := 0
-	for text, l := range ks.labels {
+	for l := range ks.labels.All() {
 		for i, sess := range l.sessions {
 			labeled++
-			if sess.label != l || int(sess.labelIndex) != i || l.text != text || sess.data == nil ||
-				ks.sessions[sess.key] != sess {
-				t.Fatalf("label %q, index %d: inconsistent session %+v", text, i, sess)
+			if sess.label != l || int(sess.labelIndex) != i || sess.data == nil ||
+				ks.sessions.Get(sess.key) != sess {
+				t.Fatalf("label %q, index %d: inconsistent session %+v", l.text, i, sess)
 			}
 		}
 	}
-	for _, sess := range ks.sessions {
+	for sess := range ks.sessions.All() {
 		if sess.label != nil {
 			labeled--
 		}

@@ -2,6 +2,7 @@ package store
 
 import (
 	"cmp"
+	"iter"
 	"slices"
 	"strings"
 
@@ -34,17 +35,29 @@ func (sess *session) info() command.LockInfo {
 	}
 }
 
+// lockedSessions yields the sessions that have a holder, even if its lease has expired.
+func (sh *shard) lockedSessions() iter.Seq[*session] {
+	return func(yield func(*session) bool) {
+		for ks := range sh.keyspaces.All() {
+			for sess := range ks.locked.All() {
+				if !yield(sess) {
+					return
+				}
+			}
+		}
+	}
+}
+
 // heldLocks calls visit for the shard's held locks that match f. It returns false if visit does, or
 // if the command was canceled.
 func (w *walker) heldLocks(f *lockFilter, visit func(heldLock) bool) bool {
-	for _, ks := range w.keyspaces {
+	for ks := range w.keyspaces.All() {
 		if f.sessions.Handle != "" || f.namedInBucket && ks.name.Bucket != w.header.Keyspace.Bucket {
 			continue
 		}
-		for name, l := range ks.locks {
+		for l := range ks.locks.All() {
 			l = l.withoutExpired(w.header.Now)
-			matches := strings.HasPrefix(name, f.namePrefix) && (len(w.header.Key) == 0 ||
-				name == string(w.header.Key))
+			matches := strings.HasPrefix(l.key, f.namePrefix) && (len(w.header.Key) == 0 || l.key == string(w.header.Key))
 			if len(l.holders) > 0 && matches && !visit(l) || !w.advance() {
 				return false
 			}
@@ -53,7 +66,7 @@ func (w *walker) heldLocks(f *lockFilter, visit func(heldLock) bool) bool {
 	if f.namedInBucket || f.namePrefix != "" || len(w.header.Key) > 0 { // these exclude sessions
 		return true
 	}
-	for sess := range w.lockedSessions {
+	for sess := range w.lockedSessions() {
 		selected := sess.keyspace.matches(&f.sessions, w.header.Keyspace.Bucket) && sess.matches(&f.sessions)
 		if sess.holder.active(w.header.Now) && selected && !visit(sess) || !w.advance() {
 			return false
@@ -148,9 +161,9 @@ func (s *Store) listKeyspaces(c *command.ListKeyspaces) command.Result {
 // list is incomplete if the command was canceled.
 func (w *walker) findLargestBuckets(c *command.ListKeyspaces, buffer []command.KeyspaceInfo) (largest []command.KeyspaceInfo, isComplete bool) {
 	largest = buffer[:0]
-	for name, b := range w.buckets {
-		if !c.OnlyDatabases || isDatabase(name) {
-			info := command.KeyspaceInfo{Keyspace: b.name, Values: len(b.values), Expiring: len(b.deadlines), Bytes: b.bytes}
+	for b := range w.buckets.All() {
+		if !c.OnlyDatabases || isDatabase(b.name.Bucket) {
+			info := command.KeyspaceInfo{Keyspace: b.name, Values: b.values.Len(), Expiring: len(b.deadlines), Bytes: b.bytes}
 			if i, _ := slices.BinarySearchFunc(largest, info, command.CompareLargestFirst); i < c.Limit {
 				largest = slices.Insert(largest, i, info)
 				largest = largest[:min(len(largest), c.Limit)]
@@ -171,8 +184,8 @@ func isDatabase(bucket string) bool {
 func (s *Store) countKeys(c *command.CountKeys) command.Result {
 	r := &c.Response
 	s.forEachShard(c, func(w *walker) bool {
-		if b := w.buckets[c.Keyspace.Bucket]; b != nil {
-			r.Count += int64(len(b.values))
+		if b := w.buckets.Get(c.Keyspace.Bucket); b != nil {
+			r.Count += int64(b.values.Len())
 		}
 		return true
 	})
@@ -209,7 +222,7 @@ func (s *Store) stats(c *command.GetStats) command.Result {
 		st.UnevictableBytes += w.classBytes[command.UnevictableValues] + w.classBytes[command.NamedLocks]
 		st.ProtectedBytes += w.classBytes[command.ProtectedSessions]
 		st.LabeledBytes += w.classBytes[command.LabeledSessions]
-		for sess := range w.lockedSessions {
+		for sess := range w.lockedSessions() {
 			if sess.holder.active(c.Now) {
 				st.Locks++
 			}

@@ -42,6 +42,9 @@ func (h *lockHolder) effectiveExpiry() int64 {
 	return h.expiresAt
 }
 
+// IndexKey implements container.Keyed.
+func (l *lock) IndexKey() string { return l.key }
+
 func (l *lock) Len() int { return len(l.holders) }
 func (l *lock) Less(i, j int) bool {
 	return l.holders[i].effectiveExpiry() < l.holders[j].effectiveExpiry()
@@ -133,7 +136,7 @@ func (l *lock) removeExpired(now int64) {
 func (l *lock) drop(sh *shard) {
 	sh.deadlines.schedule(l, 0)
 	sh.chargeLock(l, 0)
-	delete(l.keyspace.locks, l.key)
+	l.keyspace.locks.Remove(l)
 	sh.lockCount--
 	sh.shrinkKeyspace(l.keyspace)
 }
@@ -191,7 +194,7 @@ func (sh *shard) lookupLock(c *command.Header) *lock {
 // peekLock is like lookupLock but ignores expiry.
 func (sh *shard) peekLock(c *command.Header) *lock {
 	if ks := sh.lookupKeyspace(c); ks != nil {
-		return ks.locks[string(c.Key)]
+		return ks.locks.Get(stringOf(c.Key))
 	}
 	return nil
 }
@@ -257,7 +260,7 @@ func (sh *shard) ensureLock(l *lock, c *command.Header) *lock {
 	if l == nil {
 		ks := sh.ensureKeyspace(c)
 		l = &lock{keyspace: ks, key: string(c.Key)}
-		ks.locks[l.key] = l
+		ks.locks.Insert(l)
 		sh.lockCount++
 	}
 	return l

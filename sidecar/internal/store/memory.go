@@ -7,26 +7,25 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 )
 
-// Estimated overhead per entry, in bytes: the struct plus its slots in the map, the deadline heap
-// and the eviction index. Go maps have a load factor between 7/16 and 7/8.
+// Estimated overhead per entry, in bytes: the struct plus its slots in the index, the deadline heap
+// and the eviction order. Each slot includes its part of the spare capacity.
 const (
-	mapSlot           = 38
-	heapSlot          = 20
-	listSlot          = 10
-	lockedSessionSlot = 20
-	valueOverhead     = int64(unsafe.Sizeof(value{})) + mapSlot + heapSlot + listSlot
-	sessionOverhead   = sessionSize + mapSlot + heapSlot + listSlot
-	lockOverhead      = int64(unsafe.Sizeof(lock{})) + mapSlot + heapSlot
+	indexSlot       = 20
+	heapSlot        = 20
+	listSlot        = 10
+	valueOverhead   = int64(unsafe.Sizeof(value{})) + indexSlot + heapSlot + listSlot
+	sessionOverhead = sessionSize + indexSlot + heapSlot + listSlot
+	lockOverhead    = int64(unsafe.Sizeof(lock{})) + indexSlot + heapSlot
 )
 
 // sessionSize is rounded up as in allocSize.
 const sessionSize = int64(unsafe.Sizeof(session{})+15) &^ 15
 
 // sessionHolderOverhead is what a session needs in addition while it has a lock holder.
-const sessionHolderOverhead = holderSize + lockedSessionSlot
+const sessionHolderOverhead = holderSize + indexSlot
 
 // bucketOverhead is the memory usage of an empty bucket in one shard, measured with Go 1.26.
-const bucketOverhead = 380
+const bucketOverhead = 240
 
 // bucketCost estimates the memory usage of an empty bucket. Charging for it stops clients from
 // bypassing the limit by creating many buckets. The default bucket exists in nearly every shard and

@@ -19,22 +19,22 @@ func (fx *fixture) auditMemory() (reported, summed int64) {
 	for _, sh := range fx.store.allShards() {
 		summed += sh.bytes
 		var values, entries int64
-		for _, b := range sh.buckets {
+		for b := range sh.buckets.All() {
 			before := values
 			values += bucketCost(b.name.Bucket)
-			for _, v := range b.values {
+			for v := range b.values.All() {
 				values += v.cost
 			}
 			if values-before != b.bytes {
 				fx.t.Fatalf("bucket %v: computed %d bytes, charged %d", b.name, values-before, b.bytes)
 			}
 		}
-		for _, ks := range sh.keyspaces {
+		for ks := range sh.keyspaces.All() {
 			entries += bucketCost(ks.name.Bucket)
-			for _, sess := range ks.sessions {
+			for sess := range ks.sessions.All() {
 				entries += int64(sess.cost)
 			}
-			for _, l := range ks.locks {
+			for l := range ks.locks.All() {
 				entries += l.charged
 			}
 		}

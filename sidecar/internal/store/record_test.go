@@ -198,8 +198,8 @@ func TestRestore_ReproducesOriginalState(t *testing.T) {
 func purgeSessions(s *Store) (fencingTokens [command.Shards]uint64) {
 	for i := range fencingTokens {
 		sh := &s.tenant("t").shards[i]
-		for _, ks := range sh.keyspaces {
-			for _, sess := range ks.sessions {
+		for ks := range sh.keyspaces.All() {
+			for sess := range ks.sessions.All() {
 				sess.drop(sh)
 			}
 		}

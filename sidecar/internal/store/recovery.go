@@ -121,8 +121,8 @@ func (r *Recovery) evict() {
 // anticipateUses gives the shard's sessions the place in the eviction order that they have at the
 // end of the history. The record that the index describes replaces the fields that are set here.
 func (r *Recovery) anticipateUses(sh *shard) {
-	for _, ks := range sh.keyspaces {
-		for _, sess := range ks.sessions {
+	for ks := range sh.keyspaces.All() {
+		for sess := range ks.sessions.All() {
 			if final, ok := r.index.lookup(recSessionMeta, ks.name, sess.key); ok {
 				sess.lastUse = final.lastUse
 				sess.protected = final.protected

@@ -35,8 +35,8 @@ func recoverInto(t *testing.T, s *Store, now int64, history [][]byte) (peak int6
 // dumpLive removes what no command can observe at now, and returns the rest.
 func dumpLive(s *Store, now int64) [][]byte {
 	for _, sh := range s.allShards() {
-		for _, ks := range sh.keyspaces {
-			for _, sess := range ks.sessions {
+		for ks := range sh.keyspaces.All() {
+			for sess := range ks.sessions.All() {
 				sh.saveSession(sess, now)
 			}
 		}

@@ -54,11 +54,11 @@ func (s *Store) Clear(shard int) {
 	locked, unlock := s.lockShardOfAllTenants(shard)
 	defer unlock()
 	for _, sh := range locked {
-		for _, ks := range sh.keyspaces {
-			for _, sess := range ks.sessions {
+		for ks := range sh.keyspaces.All() {
+			for sess := range ks.sessions.All() {
 				sess.drop(sh)
 			}
-			for _, l := range ks.locks {
+			for l := range ks.locks.All() {
 				l.drop(sh)
 			}
 		}
@@ -91,8 +91,8 @@ func (s *Store) restoreEntry(r *record) {
 	case recSessionMeta, recSessionData:
 		sh.restoreSession(r, c)
 	case recSessionDelete:
-		if ks := sh.lookupKeyspace(c); ks != nil && ks.sessions[string(c.Key)] != nil {
-			ks.sessions[string(c.Key)].drop(sh)
+		if sess := sh.peekSession(c); sess != nil {
+			sess.drop(sh)
 		}
 		sh.maxPurgedToken = max(sh.maxPurgedToken, r.revision)
 	case recLockGrant, recLockRelease, recLockDelete:
@@ -104,10 +104,10 @@ func (s *Store) restoreEntry(r *record) {
 
 func (sh *shard) restoreSession(r *record, c *command.Header) {
 	ks, restored := sh.ensureKeyspace(c), r.session
-	sess := ks.sessions[string(c.Key)]
+	sess := ks.sessions.Get(stringOf(c.Key))
 	if sess == nil {
 		sess = &session{keyspace: ks, key: string(c.Key)}
-		ks.sessions[sess.key] = sess
+		ks.sessions.Insert(sess)
 	}
 	existing := max(sess.fencingToken, sess.destroyRevision)
 	if max(restored.fencingToken, restored.destroyRevision) < existing {

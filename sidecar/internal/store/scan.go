@@ -1,109 +1,71 @@
 package store
 
 import (
-	"cmp"
-	"math"
-	"slices"
 	"strings"
-	"sync"
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 )
 
-// scanWorkFactor bounds one scan call: it stops at the next shard boundary after examining
-// scanWorkFactor*Limit keys.
+// scanWorkFactor bounds the work per page: a scan stops at the first shard boundary after it has
+// visited shards with scanWorkFactor*Limit keys.
 const scanWorkFactor = 10
-
-type scanEntry struct {
-	position uint64
-	key      string
-}
-
-// scanBuffers holds *[]scanEntry. In a large store, collecting their garbage would double the cost of a scan.
-var scanBuffers = sync.Pool{New: func() any { return new([]scanEntry) }}
 
 // scan returns the next page of about Limit keys, ordered by hash position. Positions are stable,
 // so a key that exists throughout the iteration is returned exactly once.
 func (s *Store) scan(c *command.Scan) command.Result {
 	r := &c.Response
-	from, examined := c.Cursor, 0
 	t := s.tenant(c.Keyspace.Tenant)
-	buffer := scanBuffers.Get().(*[]scanEntry)
-	defer scanBuffers.Put(buffer)
-	for i := from >> command.PositionShift; i < command.Shards; i++ {
+	visitedKeys := 0
+	for i := c.Cursor >> command.PositionShift; i < command.Shards && r.Cursor == 0; i++ {
 		if !c.Covers(int(i)) {
 			continue
 		}
-		entries, n := t.shards[i].scanEntries(c, from, c.Limit-len(r.Keys), *buffer)
-		*buffer = entries
-		r.Keys = slices.Grow(r.Keys, len(entries))
-		for _, e := range entries {
-			// The cursor cannot split keys whose positions collide.
-			if len(r.Keys) >= c.Limit && e.position != from {
-				r.Cursor = e.position
-				return command.Result{}
-			}
-			from = e.position
-			r.Keys = append(r.Keys, e.key)
-		}
-		examined += n
-		if examined >= scanWorkFactor*c.Limit && i+1 < command.Shards {
+		visitedKeys += t.shards[i].scan(c)
+		isLastShard := i+1 == command.Shards
+		if r.Cursor == 0 && visitedKeys >= scanWorkFactor*c.Limit && !isLastShard {
 			r.Cursor = (i + 1) << command.PositionShift
-			return command.Result{}
 		}
 	}
 	return command.Result{}
 }
 
-// scanEntries returns the first matching keys at or after position from, as selected by trimToPage, and
-// the number of keys examined. It overwrites buffer.
-func (sh *shard) scanEntries(c *command.Scan, from uint64, limit int, buffer []scanEntry) (page []scanEntry, examined int) {
-	page = buffer[:0]
-	pageSize := limit
-	last := uint64(math.MaxUint64)
+// scan adds the shard's matching keys to the response, and sets its cursor if some do not fit. It
+// returns the number of keys that the bucket has in this shard.
+func (sh *shard) scan(c *command.Scan) (keyCount int) {
 	sh.mu.Lock()
+	defer sh.mu.Unlock()
 	refreshTime(&c.Header, sh.number)
+	b := sh.buckets.Get(c.Keyspace.Bucket)
+	if b == nil {
+		return 0
+	}
+	keyCount = b.values.Len()
 	w := &walker{shard: sh, header: &c.Header}
-	if b := sh.buckets[c.Keyspace.Bucket]; b != nil {
-		for key, v := range b.values {
-			examined++
-			if strings.HasPrefix(key, string(c.KeyPrefix)) {
-				// The value is read last, because that is a cache miss.
-				if position := command.Position(key); from <= position && position <= last && !v.expired(c.Now) {
-					page = append(page, scanEntry{position: position, key: key})
-				}
-			}
-			if len(page)/2 > pageSize {
-				w.pause()
-				page, last = trimToPage(page, limit)
-				pageSize = len(page) // collisions can enlarge it
-				w.resume()
-			}
-			if !w.advance() {
-				break
-			}
+	for v := range b.values.From(c.Cursor, "") {
+		isMatch := strings.HasPrefix(v.key, stringOf(c.KeyPrefix)) && !v.expired(c.Now)
+		if isMatch && !addToPage(c, v.key) {
+			break
+		}
+		if !w.advance() {
+			break
 		}
 	}
-	sh.mu.Unlock()
-	page, _ = trimToPage(page, limit)
-	return page, examined
+	return keyCount
 }
 
-// trimToPage sorts the entries. It retains the first limit, any whose position collides with theirs, and
-// one more as the next cursor. It returns the last position that can still belong to them.
-func trimToPage(entries []scanEntry, limit int) (page []scanEntry, last uint64) {
-	slices.SortFunc(entries, func(a, b scanEntry) int {
-		if a.position != b.position {
-			return cmp.Compare(a.position, b.position)
-		}
-		return strings.Compare(a.key, b.key)
-	})
-	for i := max(1, limit); i < len(entries); i++ {
-		if entries[i].position != entries[i-1].position {
-			return entries[:i+1], entries[i].position
+// addToPage adds a key to the response. If the page is full, it ends the page before that key
+// instead, and returns false. A cursor cannot split keys whose positions collide, so those always fit.
+func addToPage(c *command.Scan, key string) bool {
+	r := &c.Response
+	if len(r.Keys) >= max(1, c.Limit) {
+		position := command.Position(key)
+		if position != command.Position(r.Keys[len(r.Keys)-1]) {
+			r.Cursor = position
+			return false
 		}
 	}
-	return entries, math.MaxUint64
+	r.Keys = append(r.Keys, key)
+	return true
 }
 
 // randomKey returns a key chosen by c.Seed, unless the keyspace is empty.
@@ -130,11 +92,11 @@ func (sh *shard) randomKey(c *command.RandomKey) (string, bool) {
 	refreshTime(&c.Header, sh.number)
 	w := &walker{shard: sh, header: &c.Header}
 	for {
-		b := sh.buckets[c.Keyspace.Bucket]
+		b := sh.buckets.Get(c.Keyspace.Bucket)
 		if b == nil {
 			return "", false
 		}
-		v := b.valueList[(c.Seed/command.Shards)%uint64(len(b.valueList))]
+		v := b.values.Pick(c.Seed / command.Shards)
 		if !v.expired(c.Now) {
 			return v.key, true
 		}

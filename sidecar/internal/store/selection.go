@@ -37,13 +37,13 @@ func (sess *session) matches(f *command.SessionFilter) bool {
 // may remove sessions, or unlock the shard, between iterations.
 func (ks *keyspace) candidates(id, label []byte) iter.Seq[*session] {
 	return func(yield func(*session) bool) {
-		switch l := ks.labels[string(label)]; {
+		switch l := ks.labels.Get(stringOf(label)); {
 		case len(id) > 0:
-			if sess := ks.sessions[string(id)]; sess != nil {
+			if sess := ks.sessions.Get(stringOf(id)); sess != nil {
 				yield(sess)
 			}
 		case label == nil:
-			for _, sess := range ks.sessions {
+			for sess := range ks.sessions.All() {
 				if !yield(sess) {
 					return
 				}
@@ -63,7 +63,7 @@ func (ks *keyspace) candidates(id, label []byte) iter.Seq[*session] {
 func (s *Store) selectedSessions(c command.Command, f *command.SessionFilter) iter.Seq2[*shard, *session] {
 	return func(yield func(*shard, *session) bool) {
 		s.forEachShard(c, func(w *walker) bool {
-			for _, ks := range w.keyspaces {
+			for ks := range w.keyspaces.All() {
 				if ks.name.HoldsCopies() || !ks.matches(f, w.header.Keyspace.Bucket) {
 					continue
 				}
@@ -112,7 +112,7 @@ func (s *Store) endSessions(c *command.EndSessions) command.Result {
 func (s *Store) unlockSession(c *command.UnlockSession) command.Result {
 	r := &c.Response
 	s.forEachShard(c, func(w *walker) bool {
-		for sess := range w.lockedSessions {
+		for sess := range w.lockedSessions() {
 			matchesToken := c.FencingToken == 0 || c.FencingToken == sess.holder.fencingToken
 			if matchesToken && sess.keyspace.matches(&c.SessionFilter, c.Keyspace.Bucket) &&
 				c.Handle != "" && sess.matches(&c.SessionFilter) {

@@ -37,13 +37,16 @@ type session struct {
 	mergeable       bool                // see command.SessionCommit.Mergeable
 }
 
+// IndexKey implements container.Keyed.
+func (sess *session) IndexKey() string { return sess.key }
+
 func (sess *session) drop(sh *shard) {
 	sh.deadlines.schedule(sess, 0)
 	sh.maxPurgedToken = max(sh.maxPurgedToken, sess.fencingToken, sess.destroyRevision)
 	sh.setData(sess, nil)
 	sh.setHolder(sess, nil)
 	sh.chargeSession(sess, 0)
-	delete(sess.keyspace.sessions, sess.key)
+	sess.keyspace.sessions.RemoveAndRelocate(sess, (*session).relocate)
 	sh.shrinkKeyspace(sess.keyspace)
 }
 
@@ -66,18 +69,13 @@ func (sess *session) isCounted() bool { return sess.data != nil && !sess.isCopy(
 
 // setHolder replaces the session's lock holder. nil releases the lock.
 func (sh *shard) setHolder(sess *session, h *lockHolder) {
-	sess.holder = h
 	switch {
-	case h == nil:
-		delete(sh.lockedSessions, sess)
-		if sh.claimRebuild(&sh.lockedSessionsPeak, len(sh.lockedSessions)) {
-			sh.lockedSessions = rebuildMap(sh.lockedSessions)
-		}
-	case sh.lockedSessions == nil:
-		sh.lockedSessions = map[*session]struct{}{sess: {}}
-	default:
-		sh.lockedSessions[sess] = struct{}{}
+	case h == nil && sess.holder != nil:
+		sess.keyspace.locked.Remove(sess)
+	case h != nil && sess.holder == nil:
+		sess.keyspace.locked.Insert(sess)
 	}
+	sess.holder = h
 }
 
 // exists reports whether the session has live data. Data does not expire while it is locked, so a
@@ -99,7 +97,7 @@ func (sess *session) estimateCost() int64 {
 		labelCost(len(sess.labelText()))
 }
 
-// holderCost estimates the memory usage of the lock holder and its slot in shard.lockedSessions.
+// holderCost estimates the memory usage of the lock holder and its slot in keyspace.locked.
 func (sess *session) holderCost() int64 {
 	if sess.holder == nil {
 		return 0
@@ -158,16 +156,20 @@ func (sess *session) purgeTime() int64 {
 }
 
 func (sh *shard) lookupSession(c *command.Header) *session {
-	ks := sh.lookupKeyspace(c)
-	if ks == nil {
-		return nil
-	}
-	sess := ks.sessions[string(c.Key)]
+	sess := sh.peekSession(c)
 	if sess != nil && sess.expired(c.Now) {
 		sess.expire(sh, c.Now)
 		return nil
 	}
 	return sess
+}
+
+// peekSession is like lookupSession but ignores expiry.
+func (sh *shard) peekSession(c *command.Header) *session {
+	if ks := sh.lookupKeyspace(c); ks != nil {
+		return ks.sessions.Get(stringOf(c.Key))
+	}
+	return nil
 }
 
 // ensureSession returns sess, or a new empty entry if sess is nil.
@@ -177,7 +179,7 @@ func (sh *shard) ensureSession(sess *session, c *command.Header) *session {
 	}
 	ks := sh.ensureKeyspace(c)
 	sess = &session{keyspace: ks, key: string(c.Key), dirty: true}
-	ks.sessions[sess.key] = sess
+	ks.sessions.Insert(sess)
 	return sess
 }
 

@@ -9,7 +9,7 @@ import (
 	"github.com/coatcheck/coatcheck/tools/dev/check"
 )
 
-// keysOfFirstShard returns keys that share one set of maps.
+// keysOfFirstShard returns keys that share one set of indexes.
 func keysOfFirstShard(n int) (keys []string) {
 	for i := 0; len(keys) < n; i++ {
 		if key := fmt.Sprint(i); command.ShardOfKey([]byte(key)) == 0 {
@@ -68,22 +68,13 @@ func TestShrink_PausedListingSkipsRemovedSessions(t *testing.T) {
 	for _, key := range keys {
 		fx.write(key, "", 0, "data")
 	}
-	visited := 0
-	dump := &command.Dump{PageBytes: 1}
+	dump := &command.Dump{PageBytes: 1 << 30, SessionsOnly: true}
 	dump.Yield = func() bool {
 		fx.now += retentionMillis
 		fx.sweep()
 		return true
 	}
-	d := &dumper{walker: walker{shard: fx.store.allShards()[0], header: &dump.Header}, request: dump}
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	d.forEachEntry(func(kind uint8, _, _ string) bool {
-		if kind == dumpSession {
-			visited++
-		}
-		return d.advance()
-	})
+	visited := copyPage(t, fx.store, newStore(), dump)
 	if visited != yieldInterval {
 		t.Errorf("visited %d sessions, want the %d before the others were removed", visited, yieldInterval)
 	}

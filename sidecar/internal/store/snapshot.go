@@ -67,20 +67,20 @@ func (sh *shard) snapshot(emit func(record []byte), afterEntry func(size int)) {
 		afterEntry(size)
 		size = 0
 	}
-	for _, ks := range sh.keyspaces {
-		for _, sess := range ks.sessions {
+	for ks := range sh.keyspaces.All() {
+		for sess := range ks.sessions.All() {
 			encode(sess.record(true))
 			finishEntry()
 		}
-		for _, l := range ks.locks {
+		for l := range ks.locks.All() {
 			for i := range l.holders {
 				encode(l.record(l.holders[i:i+1], 0))
 			}
 			finishEntry()
 		}
 	}
-	for _, bucket := range sh.buckets {
-		for _, v := range bucket.values {
+	for bucket := range sh.buckets.All() {
+		for v := range bucket.values.All() {
 			v.snapshot(encode, finishEntry)
 			finishEntry()
 		}

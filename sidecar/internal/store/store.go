@@ -5,6 +5,7 @@ import (
 	"sync/atomic"
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
+	"github.com/coatcheck/coatcheck/sidecar/internal/store/container"
 )
 
 // Store holds the values, sessions and locks of all tenants. It is safe for concurrent use and must
@@ -39,18 +40,13 @@ type shard struct {
 	number int
 
 	mu              sync.Mutex // guards the fields below
-	buckets         map[string]*bucket
+	buckets         container.Index[*bucket]
 	bucketList      []*bucket    // for eviction sampling
-	bucketWeights   fenwickTree  // the evictableCount of each bucket in bucketList
+	bucketWeights   fenwickTree  // the number of evictable values of each bucket in bucketList
 	bucketDeadlines deadlineHeap // buckets, by earliest value expiry
-	keyspaces       map[string]*keyspace
+	keyspaces       container.Index[*keyspace]
 	deadlines       deadlineHeap // sessions and named locks
 	lru             [command.SessionClassCount]lruHeap
-	lockedSessions  map[*session]struct{} // includes expired leases
-
-	// See claimRebuild.
-	bucketsPeak, keyspacesPeak, lockedSessionsPeak peakLength
-	pausedWalkers                                  int
 
 	valueCount   int
 	sessionCount int                             // only sessions that have data
@@ -85,24 +81,26 @@ type shard struct {
 // separately, in a bucket, so that a flush cannot affect sessions or locks.
 type keyspace struct {
 	name     command.Keyspace
-	sessions map[string]*session
-	locks    map[string]*lock
-	labels   map[string]*label // allocated lazily
-	peak     peakLength        // of sessions and locks together
+	sessions container.Index[*session]
+	locked   container.Index[*session] // those with a holder, even if its lease has expired
+	locks    container.Index[*lock]
+	labels   container.Index[*label]
 }
 
+// IndexKey implements container.Keyed.
+func (ks *keyspace) IndexKey() string { return ks.name.Bucket }
+
 // lookupKeyspace returns the command's keyspace, or nil if it has no sessions or locks.
-func (sh *shard) lookupKeyspace(c *command.Header) *keyspace { return sh.keyspaces[c.Keyspace.Bucket] }
+func (sh *shard) lookupKeyspace(c *command.Header) *keyspace {
+	return sh.keyspaces.Get(c.Keyspace.Bucket)
+}
 
 // ensureKeyspace returns the command's keyspace, creating it if necessary.
 func (sh *shard) ensureKeyspace(c *command.Header) *keyspace {
-	ks := sh.keyspaces[c.Keyspace.Bucket]
+	ks := sh.lookupKeyspace(c)
 	if ks == nil {
-		if sh.keyspaces == nil {
-			sh.keyspaces = make(map[string]*keyspace)
-		}
-		ks = &keyspace{name: c.Keyspace, sessions: make(map[string]*session), locks: make(map[string]*lock)}
-		sh.keyspaces[c.Keyspace.Bucket] = ks
+		ks = &keyspace{name: c.Keyspace}
+		sh.keyspaces.Insert(ks)
 		sh.charge(bucketCost(c.Keyspace.Bucket))
 	}
 	return ks
@@ -111,16 +109,9 @@ func (sh *shard) ensureKeyspace(c *command.Header) *keyspace {
 // shrinkKeyspace must follow the removal of a session or a lock. It drops an empty keyspace, so
 // that unused bucket names do not leak memory.
 func (sh *shard) shrinkKeyspace(ks *keyspace) {
-	if length := len(ks.sessions) + len(ks.locks); length > 0 {
-		if sh.claimRebuild(&ks.peak, length) {
-			ks.rebuild()
-		}
-		return
-	}
-	delete(sh.keyspaces, ks.name.Bucket)
-	sh.charge(-bucketCost(ks.name.Bucket))
-	if sh.claimRebuild(&sh.keyspacesPeak, len(sh.keyspaces)) {
-		sh.keyspaces = rebuildMap(sh.keyspaces)
+	if ks.sessions.Len()+ks.locks.Len() == 0 {
+		sh.keyspaces.Remove(ks)
+		sh.charge(-bucketCost(ks.name.Bucket))
 	}
 }
 

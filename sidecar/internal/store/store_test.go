@@ -92,15 +92,13 @@ func (s *Store) allShards() (all []*shard) {
 func (fx *fixture) assertEmpty() {
 	fx.t.Helper()
 	for _, sh := range fx.store.allShards() {
-		n := len(sh.buckets) + len(sh.bucketList) + len(sh.keyspaces) +
-			len(sh.lockedSessions) + len(sh.deadlines) + len(sh.bucketDeadlines)
+		n := sh.buckets.Len() + len(sh.bucketList) + sh.keyspaces.Len() + len(sh.deadlines) + len(sh.bucketDeadlines)
 		for _, sessions := range sh.lru {
 			n += len(sessions)
 		}
 		if n > 0 {
-			fx.t.Fatalf("shard %d of tenant %s still has %d buckets, %d keyspaces, %d session locks and %d deadlines",
-				sh.number, sh.tenant.name, len(sh.buckets), len(sh.keyspaces), len(sh.lockedSessions),
-				len(sh.deadlines)+len(sh.bucketDeadlines))
+			fx.t.Fatalf("shard %d of tenant %s still has %d buckets, %d keyspaces and %d deadlines",
+				sh.number, sh.tenant.name, sh.buckets.Len(), sh.keyspaces.Len(), len(sh.deadlines)+len(sh.bucketDeadlines))
 		}
 		if sh.valueCount != 0 || sh.sessionCount != 0 || sh.lockCount != 0 || sh.bytes != 0 ||
 			sh.classBytes != [command.MemoryClassCount]int64{} {
@@ -129,22 +127,23 @@ func (fx *fixture) assertInvariants() {
 		check(sh.bucketDeadlines, fmt.Sprintf("the buckets of shard %d", sh.number))
 		sh.assertEvictionIndexes(fx.t)
 		values, locks := 0, 0
-		for name, b := range sh.buckets {
+		for b := range sh.buckets.All() {
+			name := b.name.Bucket
 			check(b.deadlines, fmt.Sprintf("shard %d, bucket %q", sh.number, name))
-			values += len(b.values)
-			if len(b.values) == 0 || len(b.values) != len(b.valueList) ||
+			values += b.values.Len()
+			if b.values.Len() == 0 || b.values.Len() != len(b.valueList) ||
 				sh.bucketList[b.listIndex] != b || b.dueAt != b.deadlines.earliest() {
 				fx.t.Fatalf("shard %d, bucket %q: %+v", sh.number, name, b)
 			}
 		}
-		for name, ks := range sh.keyspaces {
-			locks += len(ks.locks)
-			if len(ks.sessions)+len(ks.locks) == 0 {
-				fx.t.Fatalf("shard %d retains empty keyspace %q", sh.number, name)
+		for ks := range sh.keyspaces.All() {
+			locks += ks.locks.Len()
+			if ks.sessions.Len()+ks.locks.Len() == 0 {
+				fx.t.Fatalf("shard %d retains empty keyspace %q", sh.number, ks.name.Bucket)
 			}
 			ks.assertLabelIndex(fx.t)
 		}
-		if values != sh.valueCount || locks != sh.lockCount || len(sh.bucketList) != len(sh.buckets) {
+		if values != sh.valueCount || locks != sh.lockCount || len(sh.bucketList) != sh.buckets.Len() {
 			fx.t.Fatalf("shard %d: valueCount = %d, want %d; lockCount = %d, want %d",
 				sh.number, sh.valueCount, values, sh.lockCount, locks)
 		}

@@ -12,13 +12,14 @@ import (
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/clock"
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
+	"github.com/coatcheck/coatcheck/sidecar/internal/store/container"
 )
 
 // bucket holds a shard's values for one keyspace. A flush drops the bucket in one operation.
 type bucket struct {
 	deadline  // earliest expiry among the values
 	name      command.Keyspace
-	values    map[string]*value
+	values    container.Index[*value]
 	valueList []*value     // for random sampling; the evictable values come first
 	deadlines deadlineHeap // values with an expiry
 
@@ -27,25 +28,27 @@ type bucket struct {
 	unevictableBytes int64 // the part of bytes that unevictable values use
 
 	listIndex int // index into shard.bucketList
-	peak      peakLength
 }
+
+// IndexKey implements container.Keyed.
+func (b *bucket) IndexKey() string { return b.name.Bucket }
+
+// IndexKey implements container.Keyed.
+func (v *value) IndexKey() string { return v.key }
 
 // expire drops one expired value.
 func (b *bucket) expire(sh *shard, now int64) { b.deadlines[0].expire(sh, now) }
 
 // ensureBucket returns the command's bucket, creating it if necessary.
 func (sh *shard) ensureBucket(c *command.Header) *bucket {
-	b := sh.buckets[c.Keyspace.Bucket]
+	b := sh.buckets.Get(c.Keyspace.Bucket)
 	if b == nil {
-		if sh.buckets == nil {
-			sh.buckets = make(map[string]*bucket)
-		}
 		b = &bucket{
-			name: c.Keyspace, values: make(map[string]*value), listIndex: len(sh.bucketList),
+			name: c.Keyspace, listIndex: len(sh.bucketList),
 			bytes: bucketCost(c.Keyspace.Bucket),
 		}
 		sh.chargeClass(command.EvictableValues, b.bytes)
-		sh.buckets[c.Keyspace.Bucket] = b
+		sh.buckets.Insert(b)
 		sh.bucketList = append(sh.bucketList, b)
 		sh.bucketWeights = sh.bucketWeights.appendZero()
 	}
@@ -58,16 +61,13 @@ func (sh *shard) dropBucket(b *bucket) {
 	sh.chargeClass(command.UnevictableValues, -unevictable)
 	sh.addEvictable(b, -b.evictableCount)
 	sh.bucketDeadlines.schedule(b, 0)
-	delete(sh.buckets, b.name.Bucket)
+	sh.buckets.Remove(b)
 	sh.bucketList = swapRemove(sh.bucketList, b.listIndex)
-	sh.bucketWeights = shrinkSlice(sh.bucketWeights[:len(sh.bucketList)])
+	sh.bucketWeights = container.Shrink(sh.bucketWeights[:len(sh.bucketList)])
 	if b.listIndex < len(sh.bucketList) {
 		moved := sh.bucketList[b.listIndex]
 		moved.listIndex = b.listIndex
 		sh.bucketWeights.add(moved.listIndex, moved.evictableCount)
-	}
-	if sh.claimRebuild(&sh.bucketsPeak, len(sh.buckets)) {
-		sh.buckets = rebuildMap(sh.buckets)
 	}
 }
 
@@ -146,17 +146,14 @@ func (sh *shard) unlinkValue(v *value) {
 	b := v.bucket
 	sh.setExpiry(v, 0)
 	sh.chargeValueAs(v, command.UnevictableValues, 0) // like the last value, which takes its place
-	delete(b.values, v.key)
+	b.values.RemoveAndRelocate(v, (*value).relocate)
 	b.valueList = swapRemove(b.valueList, int(v.listIndex))
 	if int(v.listIndex) < len(b.valueList) {
 		b.valueList[v.listIndex].listIndex = v.listIndex
 	}
 	sh.valueCount--
-	switch {
-	case len(b.values) == 0:
+	if b.values.Len() == 0 {
 		sh.dropBucket(b)
-	case sh.claimRebuild(&b.peak, len(b.values)):
-		b.rebuild()
 	}
 }
 
@@ -164,7 +161,7 @@ func (sh *shard) unlinkValue(v *value) {
 func swapRemove[T any](list []*T, i int) []*T {
 	last := len(list) - 1
 	list[i], list[last] = list[last], nil
-	return shrinkSlice(list[:last])
+	return container.Shrink(list[:last])
 }
 
 const removalSlots = 16
@@ -174,8 +171,8 @@ func removalSlot(key string) uint64 { return xxhash.Sum64String(key) % removalSl
 
 // peekValue is like lookupValue but ignores expiry and does not count as an access.
 func (sh *shard) peekValue(c *command.Header) *value {
-	if b := sh.buckets[c.Keyspace.Bucket]; b != nil {
-		return b.values[string(c.Key)]
+	if b := sh.buckets.Get(c.Keyspace.Bucket); b != nil {
+		return b.values.Get(stringOf(c.Key))
 	}
 	return nil
 }
@@ -244,7 +241,7 @@ func (sh *shard) insertValue(c *command.Header) *value {
 		listIndex:  int32(len(b.valueList)),
 		lastAccess: uint32(c.Now / 1000),
 	}
-	b.values[v.key] = v
+	b.values.Insert(v)
 	b.valueList = append(b.valueList, v)
 	sh.valueCount++
 	return v
@@ -748,13 +745,15 @@ func (sh *shard) flush(c command.Command, revision uint64) {
 				sh.flushBucket(b, revision)
 			}
 		}
-	case sh.buckets[flush.Keyspace.Bucket] != nil:
-		sh.flushBucket(sh.buckets[flush.Keyspace.Bucket], revision)
+	default:
+		if b := sh.buckets.Get(flush.Keyspace.Bucket); b != nil {
+			sh.flushBucket(b, revision)
+		}
 	}
 }
 
 func (sh *shard) flushBucket(b *bucket, revision uint64) {
-	sh.markFlushed(len(b.values), revision)
+	sh.markFlushed(b.values.Len(), revision)
 	sh.dropBucket(b)
 }
 
@@ -765,7 +764,7 @@ func (sh *shard) dropValues(revision uint64) {
 		sh.chargeClass(command.UnevictableValues, -sh.classBytes[command.UnevictableValues])
 		sh.evictableCount().Store(0)
 		sh.markFlushed(sh.valueCount, revision)
-		sh.buckets = nil
+		sh.buckets = container.Index[*bucket]{}
 		sh.bucketList = nil
 		sh.bucketWeights = nil
 		sh.bucketDeadlines = nil

@@ -36,28 +36,17 @@ func (s *Store) forEachShard(c command.Command, visit func(*walker) bool) {
 }
 
 // advance counts a visited entry and reports whether to continue. Every yieldInterval entries it
-// briefly unlocks the shard. Map iteration remains valid, but anything else that the caller read
-// from the shard may be stale.
+// briefly unlocks the shard. Iteration over an index remains valid, but anything else that the caller
+// read from the shard may be stale.
 func (w *walker) advance() bool {
 	w.visited++
 	if w.visited < yieldInterval {
 		return true
 	}
 	w.visited = 0
-	w.pause()
-	defer w.resume()
-	return yieldCommand(w.header)
-}
-
-// pause unlocks the shard, and keeps its maps from being rebuilt until resume.
-func (w *walker) pause() {
-	w.pausedWalkers++
 	w.mu.Unlock()
-}
-
-func (w *walker) resume() {
-	w.mu.Lock()
-	w.pausedWalkers--
+	defer w.mu.Lock()
+	return yieldCommand(w.header)
 }
 
 // yieldCommand lets other goroutines run. It returns false if the command was canceled. The caller

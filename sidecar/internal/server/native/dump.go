@@ -12,7 +12,7 @@ import (
 )
 
 // dumpPageBytes is the size of the pages that are read from a leader. A page delays other traffic on
-// the same peer connection, but each one costs the leader a pass over the shard's keys.
+// the same peer connection.
 const dumpPageBytes = 1 << 20
 
 // dumpStream is a connection's position in a dump. It buffers one page, whose last record may be

@@ -15,7 +15,7 @@ import (
 
 // layers orders the packages from lowest to highest. A package may import only from lower layers.
 var layers = [][]string{
-	{"platform", "loglimit", "admission", "store/record", "cluster/replica/replicapb"},
+	{"platform", "loglimit", "admission", "store/record", "store/layout", "cluster/replica/replicapb"},
 	{"command", "clock", "session/phpsession", "fsutil"},
 	{"status", "store/container"},
 	{"wire", "store", "contention", "session", "tenant", "nearcache", "command/commandtest", "cluster/membership", "fsutil/faultfs"},
@@ -42,7 +42,7 @@ var restrictedModules = map[string]string{
 // Pure packages are deterministic: they perform no I/O, start no goroutines, and take time and
 // randomness as inputs.
 var (
-	pure         = []string{"store", "store/container", "wire", "cluster/readlease", "contention"}
+	pure         = []string{"store", "store/container", "store/layout", "wire", "cluster/readlease", "contention"}
 	impureImport = regexp.MustCompile(`^(os|net|log|syscall|context|math/rand|crypto/rand)(/|$)`)
 	impureCode   = regexp.MustCompile(`\btime\.(Now|Since|Until|After|AfterFunc|Tick|NewTimer|NewTicker|Sleep)\b|\w "time"|(?m)^\s*go \w`)
 )

@@ -188,7 +188,7 @@ func TestNearCache_IsDiagnosedApartFromSessions(t *testing.T) {
 	if m := report.Contents; m.MemoryDetails.NearCacheBytes != nearcache.MinSize {
 		t.Errorf("memory = %+v, want only the near cache", m)
 	}
-	if report.Details.Disk.SnapshotBytes != 0 {
+	if report.Details.Disk.SnapshotBytes != a.backend.store.EstimateEmptySnapshotSize() {
 		t.Errorf("the snapshot of an empty store is estimated at %d bytes", report.Details.Disk.SnapshotBytes)
 	}
 }

@@ -71,7 +71,7 @@ func (r *reporter) report(ctx context.Context, q status.Query) status.Report {
 		report.Capacity = r.fetchCapacity(ctx, q.Tenant)
 	}
 	if q.Details {
-		r.addDetails(ctx, &report)
+		r.addDetails(&report)
 	}
 	return report
 }

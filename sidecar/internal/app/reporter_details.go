@@ -1,7 +1,6 @@
 package app
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"os"
@@ -19,7 +18,7 @@ import (
 
 // addDetails fills in report.Details, other than the locks. It must run last, because it derives
 // the problems from the rest of the report.
-func (r *reporter) addDetails(ctx context.Context, report *status.Report) {
+func (r *reporter) addDetails(report *status.Report) {
 	d := report.Details
 	d.Host, _ = os.Hostname() // only used for display, so empty is acceptable
 	d.NotReadyReason = errorText(r.backend.ready())
@@ -41,7 +40,7 @@ func (r *reporter) addDetails(ctx context.Context, report *status.Report) {
 	}
 	d.SessionOpens = sumSamples(metrics, "coatcheck_requests_total", wire.SessionOpen.String())
 	if hasJournal(r.cfg) {
-		d.Disk = r.describeDisk(ctx, sumSamples(metrics, "coatcheck_journal_bytes", "reserve"))
+		d.Disk = r.describeDisk(sumSamples(metrics, "coatcheck_journal_bytes", "reserve"))
 	}
 }
 
@@ -61,23 +60,19 @@ func sumSamples(metrics []*dto.MetricFamily, name, labelValue string) (sum int64
 	return sum
 }
 
-func (r *reporter) describeDisk(ctx context.Context, reservedBytes int64) *status.Disk {
+func (r *reporter) describeDisk(reservedBytes int64) *status.Disk {
 	disk := &status.Disk{
 		Directory:   r.cfg.Data,
 		FsyncMS:     r.backend.journal.FsyncLatency().Milliseconds(),
 		SyncsWrites: fsyncPolicy(r.cfg) == journal.Always,
 	}
-	stats, statsErr := r.fetchStats(ctx, "")
 	var volume unix.Statfs_t
-	if err := cmp.Or(statsErr, unix.Statfs(r.cfg.Data, &volume)); err != nil {
+	if err := unix.Statfs(r.cfg.Data, &volume); err != nil {
 		disk.Error = err.Error()
 		return disk
 	}
 	disk.FreeBytes = int64(volume.Bavail)*int64(volume.Bsize) + reservedBytes //nolint:unconvert // 32 bits on macOS
-	disk.SnapshotBytes = stats.Bytes - stats.NearCacheBytes
-	if !r.cfg.Journal.Values {
-		disk.SnapshotBytes -= stats.ValueBytes
-	}
+	disk.SnapshotBytes = r.backend.store.EstimateSnapshotSize(r.cfg.Journal.Values)
 	disk.JournalBytes = max(disk.SnapshotBytes, int64(r.cfg.Journal.SnapshotAfter))
 	return disk
 }

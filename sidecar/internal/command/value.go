@@ -76,7 +76,8 @@ type Set struct {
 	Evictable bool `cbor:"8,keyasint,omitzero"`
 	// Compressed is set by the store, which compresses Value before it locks the shard.
 	Compressed []byte `cbor:"-"`
-	// Cloned is the store's copy of a Value that is not compressed. A retry after eviction reuses it.
+	// Cloned is what the store retains or packs of a Value that is not compressed. A retry after
+	// eviction reuses it.
 	Cloned []byte `cbor:"-"`
 }
 

@@ -112,7 +112,7 @@ func (i *Import) runPass(ctx context.Context, checkpoint func() error) (Stats, e
 				stats.startup = max(stats.startup, time.Since(start))
 			}
 			if _, isInSeveralSources := seen[s.ID]; !isInSeveralSources {
-				cost := store.EstimateImportCost(s.ID, i.Owner, s.Data)
+				cost := store.EstimateImportCost(i.Prefix, s.ID, i.Owner, s.Data)
 				stats.storedBytes += cost
 				stats.largestBytes = max(stats.largestBytes, cost)
 			} else if s.Precedence == ReplacesOwn {

@@ -118,14 +118,14 @@ func onLock[C command.Command](handle func(*shard, *lock, C) command.Result, pol
 }
 
 func onValue[C command.Command](
-	handle func(*shard, *value, C) command.Result, accepts valueType, policy missingPolicy,
+	handle func(*shard, value, C) command.Result, accepts valueType, policy missingPolicy,
 ) {
 	handlerOf[C]().singleKey = func(sh *shard, c command.Command) command.Result {
 		v := sh.lookupValue(c.Head())
-		if v == nil && policy == callIfFound {
+		if v.IsNil() && policy == callIfFound {
 			return command.Result{}
 		}
-		if v != nil && accepts != anyValue && (v.hash != nil) != (accepts == hashValue) {
+		if !v.IsNil() && accepts != anyValue && (v.hash() != nil) != (accepts == hashValue) {
 			return command.Refuse(command.WrongType)
 		}
 		return handle(sh, v, c.(C))

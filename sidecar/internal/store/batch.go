@@ -86,7 +86,7 @@ func (s *Store) estimateDemand(c command.Command) demand {
 	sh.mu.Lock()
 	defer sh.mu.Unlock()
 	old := sh.peekValue(c.Head())
-	need := demand{class: s.valueClass(false, old.deadlineOr(0)), bytes: memory}
+	need := demand{class: s.valueClass(false, old.deadlineOr(0)), bytes: memory + nameCost(c.Head().Keyspace)}
 	set, isSet := c.(*command.Set)
 	if !isSet {
 		return need
@@ -94,7 +94,7 @@ func (s *Store) estimateDemand(c command.Command) demand {
 	if !set.KeepTTL {
 		need.class = s.valueClass(set.Evictable, max(0, set.TTLMillis, set.At))
 	}
-	return need.replacing(old)
+	return sh.deductReplaced(need, set.Keyspace, old)
 }
 
 // admitBatch reports whether a batch may run, or else which demand cannot be met.
@@ -116,31 +116,29 @@ func (e *evictor) admitBatch(need batchDemand) (unmet demand, isAdmitted bool) {
 // estimateWrite returns how many bytes of data a command stores, and how much memory it may need if its
 // key is new.
 func estimateWrite(c command.Command) (data int, memory int64) {
+	keyLen := len(c.Head().Key)
 	switch c := c.(type) {
 	case *command.Set:
-		data = len(c.Value)
 		if c.Compressed != nil {
-			return data, valueCost(len(c.Key)) + int64(cap(c.Compressed))
+			return len(c.Value), stringCost(keyLen, len(c.Compressed), len(c.Value))
 		}
+		return len(c.Value), stringCost(keyLen, len(c.Value), 0)
 	case *command.Append:
-		data = len(c.Value)
+		return len(c.Value), stringCost(keyLen, len(c.Value), 0)
 	case *command.IncrFloat:
-		data = len(c.Increment)
-		memory = maxFloatLen
+		return len(c.Increment), stringCost(keyLen, maxFloatLen, 0)
 	case *command.Incr:
+		return 0, stringCost(keyLen, maxIntLen, 0)
 	case *command.HashSet:
-		data = totalLen(c.Pairs)
-		memory = hashCost(0)
+		memory = boxCost(keyLen) + hashCost(0)
 		for _, p := range c.Pairs {
 			memory += maxFieldCost(0, len(p))
 		}
+		return totalLen(c.Pairs), memory
 	case *command.HashIncr:
-		data = len(c.Field)
-		memory = hashCost(0) + maxFieldCost(data, maxIntLen)
-	default:
-		return 0, 0
+		return len(c.Field), boxCost(keyLen) + hashCost(0) + maxFieldCost(len(c.Field), maxIntLen)
 	}
-	return data, valueCost(len(c.Head().Key)) + max(memory, maxAllocSize(max(data, maxIntLen)))
+	return 0, 0
 }
 
 // estimateResponseSize estimates the bytes that a batch reads, including data written by earlier
@@ -232,7 +230,7 @@ func (s *Store) tenantsOf(batch []command.Command) (owners []*tenant) {
 
 func (s *Store) allAbsent(batch []command.Command) bool {
 	for i := range batch {
-		if s.shard(batch[i].Head()).lookupValue(batch[i].Head()) != nil {
+		if !s.shard(batch[i].Head()).lookupValue(batch[i].Head()).IsNil() {
 			return false
 		}
 	}
@@ -271,13 +269,13 @@ func (s *Store) rename(c *command.Rename) command.Result {
 // moveValue moves a value between two shards. The caller must have locked both.
 func moveValue(c *command.Rename, from, to *shard) command.Result {
 	v := from.lookupValue(&c.Header)
-	if v == nil {
+	if v.IsNil() {
 		return command.Result{}
 	}
 	target := c.Header
 	target.Key = c.NewKey
 	old := to.lookupValue(&target)
-	if c.NoOverwrite && old != nil {
+	if c.NoOverwrite && !old.IsNil() {
 		return command.Result{Found: true}
 	}
 	if old == v {
@@ -287,27 +285,20 @@ func moveValue(c *command.Rename, from, to *shard) command.Result {
 		return command.Refuse(command.WriteTooLarge)
 	}
 	// A longer key needs room. As in Redis, a full class of unevictable values does not prevent a rename.
-	keyGrowth := valueCost(len(c.NewKey)) - valueCost(len(v.key))
-	need := demand{class: command.EvictableValues, bytes: keyGrowth}.replacing(old)
+	renamed := v.copyAs(c.NewKey)
+	need := to.deductReplaced(demand{class: command.EvictableValues, bytes: renamed.cost() - v.cost()}, c.Keyspace, old)
 	if !to.fits(need) {
 		return to.outOfMemory(need)
 	}
-	if old != nil {
-		to.deleteValue(old, c.Now)
+	if !old.IsNil() {
+		to.deleteValue(to.lookupBucket(&target), old, c.Now)
 	}
-	moved, cost := *v, v.cost-valueCost(len(v.key))
-	from.deleteValue(v, c.Now)
-	renamed := to.insertValue(&target)
+	// The removal or the expiry of the target may have relocated v.
+	from.deleteValue(from.lookupBucket(&c.Header), from.peekValue(&c.Header), c.Now)
+	renamed.Revision = to.nextRevision(c.Now)
+	to.insertValue(&target, renamed)
 	to.watches.invalidate(&target)
-	renamed.data = moved.data
-	renamed.tail = moved.tail
-	renamed.hash = moved.hash
-	renamed.uncompressedLen = moved.uncompressedLen
-	renamed.isCacheEntry = moved.isCacheEntry
-	renamed.revision = to.nextRevision(c.Now)
-	to.chargeValue(renamed, cost+valueCost(len(renamed.key)))
-	to.setExpiry(renamed, moved.dueAt)
-	renamed.snapshot(to.emitRecord, func() {})
-	c.Response.MovedBytes = renamed.cost
+	renamed.snapshot(c.Keyspace, to.emitRecord, func() {})
+	c.Response.MovedBytes = renamed.cost()
 	return command.Result{Found: true, Applied: true}
 }

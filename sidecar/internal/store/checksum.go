@@ -36,7 +36,7 @@ func (s *Store) Checksum(shard int, report func(checksum uint64)) {
 		}
 		for bucket := range sh.buckets.All() {
 			for v := range bucket.values.All() {
-				c.addValue(v)
+				c.addValue(bucket.name, v)
 			}
 		}
 	}
@@ -102,15 +102,16 @@ func (c *checksummer) addLock(l *lock) {
 	}
 }
 
-func (c *checksummer) addValue(v *value) {
-	c.beginEntry(recValue, v.bucket.name, v.key)
-	c.writeNumbers(uint64(v.dueAt), v.revision, protowire.EncodeBool(v.isCacheEntry))
-	if v.hash == nil {
+func (c *checksummer) addValue(keyspace command.Keyspace, v value) {
+	c.beginEntry(recValue, keyspace, v.Key())
+	c.writeNumbers(uint64(v.ExpiresAt), v.Revision, protowire.EncodeBool(v.IsCacheEntry))
+	if v.hash() == nil {
 		// Replicas may split a string differently between its data and its tail.
-		_, _ = c.digest.Write(v.data) // never fails
-		_, _ = c.digest.Write(v.tailBytes())
+		data, tail, _ := v.parts()
+		_, _ = c.digest.Write(data) // never fails
+		_, _ = c.digest.Write(tail)
 	} else {
-		v.hash.Ascend(func(f field) bool {
+		v.hash().Ascend(func(f field) bool {
 			c.writeBytes(bytesOf(f.name))
 			c.writeBytes(f.data)
 			return true

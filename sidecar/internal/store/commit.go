@@ -125,7 +125,7 @@ func (sess *session) growth(c *command.SessionCommit) int64 {
 		delta = labelCost(len(c.Label)) - oldLabel
 	}
 	if sess == nil {
-		return delta + sessionCost(len(c.Key), len(c.Value)) + ownerCost(c.Caller.User)
+		return delta + sessionCost(c.Keyspace, len(c.Key), len(c.Value)) + ownerCost(c.Caller.User)
 	}
 	return delta + int64(len(c.Value)-cap(sess.data))
 }

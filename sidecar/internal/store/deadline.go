@@ -45,14 +45,6 @@ func (h *deadlineHeap) schedule(entry expirable, at int64) {
 	}
 }
 
-// earliest returns the earliest deadline, or 0 if the heap is empty.
-func (h deadlineHeap) earliest() int64 {
-	if len(h) == 0 {
-		return 0
-	}
-	return h[0].expiry().dueAt
-}
-
 // sweep drops at most limit expired entries and returns how many it dropped.
 func (h *deadlineHeap) sweep(sh *shard, now int64, limit int) int {
 	dropped := 0

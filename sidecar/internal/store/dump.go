@@ -72,7 +72,7 @@ func (d *dumper) dumpTenant() bool {
 		return true
 	}
 	return dumpKind(d, dumpLock, &d.keyspaces, func(ks *keyspace) *container.Index[*lock] { return &ks.locks }) &&
-		dumpKind(d, dumpValue, &d.buckets, func(b *bucket) *container.Index[*value] { return &b.values }) &&
+		dumpKind(d, dumpValue, &d.buckets, func(b *bucket) *container.Index[value] { return &b.values }) &&
 		d.visit(command.DumpCursor{Tenant: d.tenant.name, Kind: dumpShardState})
 }
 
@@ -158,25 +158,25 @@ func (d *dumper) dumpHolders(l *lock, from string) (next string) {
 func (d *dumper) dumpValue(h *command.Header, from string) (next string) {
 	v := d.peekValue(h)
 	switch {
-	case v == nil && from != "": // discard the part of the hash that earlier pages returned
+	case v.IsNil() && from != "": // discard the part of the hash that earlier pages returned
 		d.addRecord(record{kind: recValueDelete, keyspace: h.Keyspace, key: h.Key, revision: d.revision})
-	case v == nil:
-	case v.hash == nil:
-		v.snapshot(d.addRecord, func() {})
+	case v.IsNil():
+	case v.hash() == nil:
+		v.snapshot(h.Keyspace, d.addRecord, func() {})
 	default:
-		return d.dumpFields(v, from)
+		return d.dumpFields(h.Keyspace, v, from)
 	}
 	return ""
 }
 
-func (d *dumper) dumpFields(v *value, from string) (next string) {
+func (d *dumper) dumpFields(keyspace command.Keyspace, v value, from string) (next string) {
 	const fieldOverhead = 4 // the tags and lengths of a short name and value
-	r := v.record(recHash)
+	r := v.record(keyspace, recHash)
 	if from != "" {
 		r.kind = recHashSet
 	}
 	size := 0
-	v.hash.AscendGreaterOrEqual(field{name: from}, func(f field) bool {
+	v.hash().AscendGreaterOrEqual(field{name: from}, func(f field) bool {
 		if d.isFull(size) {
 			next = f.name // not empty, because it follows another field
 			return false

@@ -90,7 +90,7 @@ func (s *busySite) run(turnovers int) float64 {
 	}
 	readHotCache()
 	page := randomBytes(cmp.Or(s.pageBytes, busyValueBytes))
-	coldEntries := int(-s.store.total.budget(noDemand).deficit() / (int64(len(page)) + valueOverhead))
+	coldEntries := int(-s.store.total.budget(noDemand).deficit() / stringCost(0, len(page), 0))
 	rounds := 3 * turnovers
 	var hits, bytesSinceTick int
 	for range rounds {

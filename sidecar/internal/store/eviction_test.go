@@ -47,7 +47,7 @@ func (fx *fixture) mustVisit(id, data string) {
 // flood creates sessions that take several times floodLimit and are never used again.
 func (fx *fixture) flood(prefix, data string) {
 	fx.t.Helper()
-	for i := range 4 * floodLimit / sessionCost(8, len(data)) {
+	for i := range 4 * floodLimit / sessionCost(fx.keyspace, 8, len(data)) {
 		fx.mustVisit(fmt.Sprint(prefix, i), data)
 	}
 }
@@ -100,7 +100,7 @@ func (fx *fixture) assertPercent(name string, low, high int64, classes ...comman
 	}
 }
 
-// assertEvictionIndexes checks the LRU heaps, the division of the value lists and the class charges.
+// assertEvictionIndexes checks the LRU heaps, the heaps of values and the class charges.
 func (sh *shard) assertEvictionIndexes(t testing.TB) {
 	t.Helper()
 	var bytes [command.MemoryClassCount]int64
@@ -120,20 +120,30 @@ func (sh *shard) assertEvictionIndexes(t testing.TB) {
 	}
 	var evictableCount int64
 	for _, b := range sh.bucketList {
-		for i := range b.evictableCount {
+		for i := range b.evictable {
 			if index, offset := sh.bucketWeights.locate(int(evictableCount) + i); index != b.listIndex || offset != i {
 				t.Fatalf("value %d of bucket %d is sampled as value %d of bucket %d", i, b.listIndex, offset, index)
 			}
 		}
-		evictableCount += int64(b.evictableCount)
+		evictableCount += int64(len(b.evictable))
 		overheadClass := command.EvictableValues
-		for i, v := range b.valueList {
-			class := sh.store.valueClass(v.isCacheEntry, v.dueAt)
-			if int(v.listIndex) != i || v.class() != class {
-				t.Fatalf("value %s is misplaced: class %d, want %d", v.key, v.class(), class)
+		inHeaps, withTTL := 0, 0
+		for v := range b.values.All() {
+			if h := sh.heapOf(b, v); h != nil {
+				inHeaps++
+				i := int(v.HeapPlace) - 1
+				if (*h)[i] != v || (byExpiry{}).Priority((*h)[(i-1)/2]) > (byExpiry{}).Priority(v) {
+					t.Fatalf("value %s of class %d is misplaced", v.Key(), sh.classOf(v))
+				}
 			}
-			bytes[class] += v.cost
-			overheadClass = max(overheadClass, class)
+			if v.ExpiresAt != 0 {
+				withTTL++
+			}
+			bytes[sh.classOf(v)] += b.costOf(v)
+			overheadClass = max(overheadClass, sh.classOf(v))
+		}
+		if inHeaps != len(b.evictable)+len(b.expiring) || withTTL != b.ttlCount {
+			t.Fatalf("bucket %v has stale heap entries or counts", b.name)
 		}
 		bytes[overheadClass] += bucketCost(b.name.Bucket)
 	}
@@ -318,7 +328,7 @@ func TestEviction_ComparesValuesAndSessionsByRecency(t *testing.T) {
 	writeCache := func(fx *fixture) { fx.fillCache(floodLimit * 3 / 4) }
 	sendRequests := func(kind string) func(*fixture) {
 		return func(fx *fixture) {
-			for i := range int(floodLimit * 3 / 4 / sessionCost(8, 800)) {
+			for i := range int(floodLimit * 3 / 4 / sessionCost(fx.keyspace, 8, 800)) {
 				botRequests(fx)[kind](i)
 			}
 		}

@@ -393,10 +393,10 @@ func TestEviction_InterleavedBatchesStopAtTheLimitOfTheirClass(t *testing.T) {
 func TestEviction_TransactionOvershootsItsClassOnce(t *testing.T) {
 	fx := newFloodFixture(t, Limits{Total: floodLimit})
 	batch := &command.Batch{Atomic: true}
-	for i := range 16 {
+	for i := range 14 {
 		header := forKey(fmt.Sprint("log", i))
-		fx.apply(&command.Set{Header: header})
-		fx.apply(&command.Append{Header: header, Value: make([]byte, floodLimit/35), MaxLength: floodLimit})
+		fx.apply(&command.Set{Header: header, Value: randomBytes(maxPackedLen + 1)})
+		fx.apply(&command.Append{Header: header, Value: make([]byte, floodLimit/32), MaxLength: floodLimit}) // fills its tail
 		batch.Commands = append(batch.Commands, &command.Append{Header: header, Value: []byte("x"), MaxLength: floodLimit})
 	}
 	fx.applyBatch(batch)

@@ -26,68 +26,8 @@ func (s *Store) valueClass(isCacheEntry bool, expiresAt int64) command.MemoryCla
 	return command.UnevictableValues
 }
 
-func (v *value) class() command.MemoryClass {
-	if int(v.listIndex) < v.bucket.evictableCount {
-		return command.EvictableValues
-	}
-	return command.UnevictableValues
-}
-
-// charges returns the memory that is charged for the bucket. Its own overhead can be reclaimed only
-// by evicting all of its values.
-func (b *bucket) charges() (evictable, unevictable int64) {
-	if b.unevictableBytes == 0 {
-		return b.bytes, 0
-	}
-	unevictable = b.unevictableBytes + bucketCost(b.name.Bucket)
-	return b.bytes - unevictable, unevictable
-}
-
-// chargeValue sets the memory that is charged for a value, and updates its class.
-func (sh *shard) chargeValue(v *value, cost int64) {
-	sh.chargeValueAs(v, sh.store.valueClass(v.isCacheEntry, v.dueAt), cost)
-}
-
-func (sh *shard) chargeValueAs(v *value, class command.MemoryClass, cost int64) {
-	b := v.bucket
-	evictableBefore, unevictableBefore := b.charges()
-	if v.class() == command.UnevictableValues {
-		b.unevictableBytes -= v.cost
-	}
-	if class == command.UnevictableValues {
-		b.unevictableBytes += cost
-	}
-	b.bytes += cost - v.cost
-	v.cost = cost
-	sh.moveToClass(v, class)
-	evictable, unevictable := b.charges()
-	sh.chargeClass(command.EvictableValues, evictable-evictableBefore)
-	sh.chargeClass(command.UnevictableValues, unevictable-unevictableBefore)
-}
-
-// moveToClass moves a value across the boundary that divides valueList.
-func (sh *shard) moveToClass(v *value, class command.MemoryClass) {
-	if v.class() == class {
-		return
-	}
-	b := v.bucket
-	boundary := b.evictableCount
-	if class == command.EvictableValues {
-		sh.addEvictable(b, 1)
-	} else {
-		sh.addEvictable(b, -1)
-		boundary--
-	}
-	other := b.valueList[boundary]
-	b.valueList[v.listIndex], b.valueList[boundary] = other, v
-	other.listIndex, v.listIndex = v.listIndex, other.listIndex
-}
-
-// addEvictable changes the number of a bucket's evictable values.
-func (sh *shard) addEvictable(b *bucket, delta int) {
-	b.evictableCount += delta
-	sh.bucketWeights.add(b.listIndex, delta)
-	sh.evictableCount().Add(int64(delta))
+func (sh *shard) classOf(v value) command.MemoryClass {
+	return sh.store.valueClass(v.IsCacheEntry, v.ExpiresAt)
 }
 
 func (sh *shard) evictableCount() *atomic.Int64 { return &sh.tenant.evictableCounts[sh.number] }
@@ -102,8 +42,9 @@ const (
 
 // valueCandidate is a value that was sampled for eviction.
 type valueCandidate struct {
-	shard   *shard // nil if there is no candidate
-	value   *value // guarded by shard.mu
+	shard   *shard  // nil if there is no candidate
+	bucket  *bucket // guarded by shard.mu
+	value   value   // guarded by shard.mu
 	recency recency
 }
 
@@ -173,31 +114,32 @@ func (sh *shard) findEvictable(rank int) valueCandidate {
 		return valueCandidate{}
 	}
 	index, offset := sh.bucketWeights.locate(min(rank, count-1))
-	v := sh.bucketList[index].valueList[offset]
-	return valueCandidate{shard: sh, value: v, recency: v.recency()}
+	b := sh.bucketList[index]
+	v := b.evictable[offset]
+	return valueCandidate{shard: sh, bucket: b, value: v, recency: v.recency()}
 }
 
 // evictValue removes a candidate and returns the bytes freed, or 0 if a concurrent command has used,
-// changed or removed it since it was sampled.
+// changed, relocated or removed it since it was sampled.
 func (sh *shard) evictValue(victim valueCandidate, requester *command.Header) (freed int64) {
 	sh.mu.Lock()
 	defer sh.mu.Unlock()
-	v := victim.value
-	isStored := sh.peekValue(&command.Header{Keyspace: v.bucket.name, Key: bytesOf(v.key)}) == v
-	isUnchanged := isStored && v.class() == command.EvictableValues && v.recency() == victim.recency
+	b, v := victim.bucket, victim.value
+	isStored := sh.peekValue(&command.Header{Keyspace: b.name, Key: bytesOf(v.Key())}) == v
+	isUnchanged := isStored && sh.classOf(v) == command.EvictableValues && v.recency() == victim.recency
 	if !isUnchanged || !sh.store.mayEvict(sh.number, requester) {
 		return 0
 	}
-	freed = v.cost
-	sh.deleteValue(v, requester.Now)
+	freed = b.costOf(v)
+	sh.deleteValue(b, v, requester.Now)
 	return freed
 }
 
 // recordAccess notes a read or a write at a time in Unix milliseconds.
-func (v *value) recordAccess(now int64) {
-	elapsed := max(v.lastAccess, uint32(now/1000)) - v.lastAccess
-	v.lastAccess += elapsed
-	v.cachedSeconds -= uint8(min(uint32(v.cachedSeconds), elapsed))
+func (v value) recordAccess(now int64) {
+	elapsed := max(v.LastAccess, uint32(now/1000)) - v.LastAccess
+	v.LastAccess += elapsed
+	v.CachedSeconds -= uint8(min(uint32(v.CachedSeconds), elapsed))
 }
 
 // recency is a value's place in the eviction order. Times are in Unix milliseconds.
@@ -211,9 +153,9 @@ type recency struct {
 	revision        uint64
 }
 
-func (v *value) recency() recency {
-	lastUse := max(int64(v.lastAccess)*1000, int64(v.revision>>logicalBits))
-	return recency{lastUse: lastUse, lastPossibleUse: lastUse + int64(v.cachedSeconds)*1000, revision: v.revision}
+func (v value) recency() recency {
+	lastUse := max(int64(v.LastAccess)*1000, int64(v.Revision>>logicalBits))
+	return recency{lastUse: lastUse, lastPossibleUse: lastUse + int64(v.CachedSeconds)*1000, revision: v.Revision}
 }
 
 // isBefore orders values by their last possible use, and then by their last write.

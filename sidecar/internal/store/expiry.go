@@ -10,14 +10,14 @@ func (sh *shard) recordExpiry(r record) {
 	sh.recordIncidentally(func() { sh.emitRecord(r) })
 }
 
-// expire removes an expired value. The revision of the removal depends only on the value, not on
-// when the expiry is noticed: it is just below the revisions issued at the moment of expiry.
-func (v *value) expire(sh *shard, _ int64) {
-	r := v.record(recValueDelete)
-	r.revision = max(v.revision+1, uint64(v.dueAt)<<logicalBits-1)
+// expireValue removes an expired value. The revision of the removal depends only on the value, not
+// on when the expiry is noticed: it is just below the revisions issued at the moment of expiry.
+func (sh *shard) expireValue(b *bucket, v value) {
+	r := v.record(b.name, recValueDelete)
+	r.revision = max(v.Revision+1, uint64(v.ExpiresAt)<<logicalBits-1)
 	sh.recordExpiry(r)
-	sh.markRemoved(v.key, r.revision)
-	sh.unlinkValue(v)
+	sh.markRemoved(v.Key(), r.revision)
+	sh.unlinkValue(b, v)
 }
 
 // markRemoved raises the version that a missing key reports.

@@ -67,68 +67,79 @@ func maxFieldCost(field, data int) int64 {
 }
 
 // hashSet sets fields from alternating names and values.
-func (sh *shard) hashSet(v *value, c *command.HashSet) command.Result {
+func (sh *shard) hashSet(v value, c *command.HashSet) command.Result {
 	need := demand{class: sh.store.valueClass(false, v.deadlineOr(0))}
 	for i := 0; i < len(c.Pairs); i += 2 {
 		need.bytes += maxFieldCost(len(c.Pairs[i]), len(c.Pairs[i+1]))
 	}
-	if v == nil {
-		need.bytes += valueCost(len(c.Key)) + hashCost(0)
+	if v.IsNil() {
+		need.bytes += boxCost(len(c.Key)) + hashCost(0) + nameCost(c.Keyspace)
 	}
 	if !sh.fits(need) {
 		return sh.outOfMemory(need)
 	}
 	kind := recHashSet
-	if v == nil {
+	if v.IsNil() {
 		kind = recHash
-		v = sh.insertValue(&c.Header)
-		v.hash = newFields()
-		sh.chargeValue(v, v.baseCost())
+		v = newHash(c.Key)
+		sh.insertValue(&c.Header, v)
 	}
-	v.revision = sh.nextRevision(c.Now)
+	v.Revision = sh.nextRevision(c.Now)
 	sh.watches.invalidate(&c.Header)
-	r := command.Result{Found: true, Applied: true}
-	for i := 0; i < len(c.Pairs); i += 2 {
-		if sh.setField(v, field{string(c.Pairs[i]), slices.Clone(c.Pairs[i+1])}) {
-			c.Response.Count++
-		}
-	}
-	sh.emitHashRecord(v, kind, c.Pairs)
-	return r
+	c.Response.Count = sh.setFields(&c.Header, v, c.Pairs)
+	sh.emitHashRecord(&c.Header, v, kind, c.Pairs)
+	return command.Result{Found: true, Applied: true}
 }
 
-func (sh *shard) emitHashRecord(v *value, kind recordKind, fields [][]byte) {
-	r := v.record(kind)
+func (sh *shard) emitHashRecord(c *command.Header, v value, kind recordKind, fields [][]byte) {
+	r := v.record(c.Keyspace, kind)
 	r.fields = fields
 	sh.emitRecord(r)
 }
 
-func (sh *shard) setField(v *value, f field) bool {
-	cost := v.cost + fieldCost(f) - hashCost(v.hash.Len())
-	old, existed := v.hash.ReplaceOrInsert(f)
-	if existed {
-		cost -= fieldCost(old)
-	}
-	sh.chargeValue(v, cost+hashCost(v.hash.Len()))
-	return !existed
+// setFields copies alternating names and values into a hash, and returns how many fields are new.
+func (sh *shard) setFields(c *command.Header, v value, pairs [][]byte) (added int64) {
+	return sh.updateFields(c, v, func(b *box) {
+		for i := 0; i+1 < len(pairs); i += 2 {
+			f := field{name: string(pairs[i]), data: slices.Clone(pairs[i+1])}
+			b.hashBytes += fieldCost(f)
+			if old, existed := b.hash.ReplaceOrInsert(f); existed {
+				b.hashBytes -= fieldCost(old)
+			}
+		}
+	})
 }
 
-func (sh *shard) removeField(v *value, name []byte) bool {
-	before := hashCost(v.hash.Len())
-	old, existed := v.hash.Delete(fieldKey(name))
-	if existed {
-		sh.chargeValue(v, v.cost-fieldCost(old)-before+hashCost(v.hash.Len()))
-	}
-	return existed
+// removeFields removes fields from a hash, and returns how many of them existed.
+func (sh *shard) removeFields(c *command.Header, v value, names [][]byte) (removed int64) {
+	return -sh.updateFields(c, v, func(b *box) {
+		for _, name := range names {
+			if old, existed := b.hash.Delete(fieldKey(name)); existed {
+				b.hashBytes -= fieldCost(old)
+			}
+		}
+	})
+}
+
+// updateFields runs change, which must account for the fields but not for their tree. It returns the
+// change in the number of fields.
+func (sh *shard) updateFields(c *command.Header, v value, change func(*box)) int64 {
+	b := v.Box()
+	before := b.hash.Len()
+	sh.updateValue(sh.lookupBucket(c), v, func() {
+		change(b)
+		b.hashBytes += hashCost(b.hash.Len()) - hashCost(before)
+	})
+	return int64(b.hash.Len() - before)
 }
 
 // hashGet returns the values of the requested fields, and nil for missing fields.
-func (sh *shard) hashGet(v *value, c *command.HashGet) command.Result {
-	r := command.Result{Found: v != nil}
+func (sh *shard) hashGet(v value, c *command.HashGet) command.Result {
+	r := command.Result{Found: !v.IsNil()}
 	c.Response.Values = make([][]byte, len(c.Fields))
-	if v != nil {
+	if !v.IsNil() {
 		for i, name := range c.Fields {
-			f, _ := v.hash.Get(fieldKey(name))
+			f, _ := v.hash().Get(fieldKey(name))
 			c.Response.Values[i] = f.data
 		}
 	}
@@ -140,33 +151,29 @@ func (sh *shard) hashGet(v *value, c *command.HashGet) command.Result {
 }
 
 // hashDel removes the requested fields, and the hash if no fields are left.
-func (sh *shard) hashDel(v *value, c *command.HashDelete) command.Result {
+func (sh *shard) hashDel(v value, c *command.HashDelete) command.Result {
 	var r command.Result
-	for _, name := range c.Fields {
-		if sh.removeField(v, name) {
-			c.Response.Count++
-		}
-	}
+	c.Response.Count = sh.removeFields(&c.Header, v, c.Fields)
 	if c.Response.Count > 0 {
 		r.Applied = true
-		v.revision = sh.nextRevision(c.Now)
+		v.Revision = sh.nextRevision(c.Now)
 		sh.watches.invalidate(&c.Header)
 	}
 	switch {
-	case v.hash.Len() == 0:
-		sh.deleteValue(v, c.Now)
+	case v.hash().Len() == 0:
+		sh.deleteValue(sh.lookupBucket(&c.Header), v, c.Now)
 	case r.Applied:
-		sh.emitHashRecord(v, recHashDelete, c.Fields)
+		sh.emitHashRecord(&c.Header, v, recHashDelete, c.Fields)
 	}
 	return r
 }
 
 // hashGetAll returns the names and values of all fields, sorted by name.
-func (sh *shard) hashGetAll(v *value, c *command.HashGetAll) command.Result {
-	if c.ExceedsResponseLimit(v.cost) {
-		return command.RefuseSize(command.ResponseTooLarge, v.cost)
+func (sh *shard) hashGetAll(v value, c *command.HashGetAll) command.Result {
+	if c.ExceedsResponseLimit(v.cost()) {
+		return command.RefuseSize(command.ResponseTooLarge, v.cost())
 	}
-	c.Response.Pending = &hashSnapshot{v.hash.Clone(), v.cost}
+	c.Response.Pending = &hashSnapshot{v.hash().Clone(), v.cost()}
 	return command.Result{Found: true}
 }
 
@@ -194,17 +201,17 @@ func listFields(r *command.HashGetAllResponse, c *command.Header) {
 	})
 }
 
-func (sh *shard) hashLen(v *value, c *command.HashLen) command.Result {
-	c.Response.Count = int64(v.hash.Len())
+func (sh *shard) hashLen(v value, c *command.HashLen) command.Result {
+	c.Response.Count = int64(v.hash().Len())
 	return command.Result{Found: true}
 }
 
 // hashIncr adds Delta to a field.
-func (sh *shard) hashIncr(v *value, c *command.HashIncr) command.Result {
+func (sh *shard) hashIncr(v value, c *command.HashIncr) command.Result {
 	var old field
 	exists := false
-	if v != nil {
-		old, exists = v.hash.Get(fieldKey(c.Field))
+	if !v.IsNil() {
+		old, exists = v.hash().Get(fieldKey(c.Field))
 	}
 	n, reason := addInteger(old.data, exists, c.Delta)
 	if reason != command.NoReason {

@@ -78,9 +78,9 @@ func (sh *shard) removeImport(sess *session, c *command.SessionImport) command.R
 	return command.Result{Applied: true}
 }
 
-// EstimateImportCost returns the bytes that a store charges for an imported session.
-func EstimateImportCost(id, owner string, data []byte) int64 {
-	return sessionCost(len(id), len(data)) + ownerCost(owner)
+// EstimateImportCost returns about the bytes that a store charges for an imported session.
+func EstimateImportCost(prefix, id, owner string, data []byte) int64 {
+	return sessionCost(command.Keyspace{Bucket: prefix}, len(id), len(data)) + ownerCost(owner)
 }
 
 // MeasureImportRoom returns up to how many bytes of protected sessions a store admits imports, and how

@@ -163,7 +163,7 @@ func (w *walker) findLargestBuckets(c *command.ListKeyspaces, buffer []command.K
 	largest = buffer[:0]
 	for b := range w.buckets.All() {
 		if !c.OnlyDatabases || isDatabase(b.name.Bucket) {
-			info := command.KeyspaceInfo{Keyspace: b.name, Values: b.values.Len(), Expiring: len(b.deadlines), Bytes: b.bytes}
+			info := command.KeyspaceInfo{Keyspace: b.name, Values: b.values.Len(), Expiring: b.ttlCount, Bytes: b.bytes}
 			if i, _ := slices.BinarySearchFunc(largest, info, command.CompareLargestFirst); i < c.Limit {
 				largest = slices.Insert(largest, i, info)
 				largest = largest[:min(len(largest), c.Limit)]
@@ -184,7 +184,7 @@ func isDatabase(bucket string) bool {
 func (s *Store) countKeys(c *command.CountKeys) command.Result {
 	r := &c.Response
 	s.forEachShard(c, func(w *walker) bool {
-		if b := w.buckets.Get(c.Keyspace.Bucket); b != nil {
+		if b := w.lookupBucket(&c.Header); b != nil {
 			r.Count += int64(b.values.Len())
 		}
 		return true

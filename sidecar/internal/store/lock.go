@@ -149,7 +149,8 @@ func (sh *shard) reconcileLock(l *lock) {
 		return
 	}
 	indexBytes := int64(cap(l.holders))*holderSize + int64(len(l.byToken))*tokenSlot
-	sh.chargeLock(l, lockOverhead+allocSize(len(l.key))+indexBytes+l.holderBytes)
+	nameBytes := int64(len(l.holders)) * nameCost(l.keyspace.name)
+	sh.chargeLock(l, lockOverhead+allocSize(len(l.key))+indexBytes+l.holderBytes+nameBytes)
 	sh.deadlines.schedule(l, l.holders[0].expiresAt)
 }
 
@@ -224,7 +225,7 @@ func (sh *shard) acquireLock(l *lock, c *command.LockAcquire) command.Result {
 		h := newHolder(&c.Claim, c.Now)
 		h.owner = string(c.Owner)
 		h.extraSlots = weight - 1
-		need := demand{class: command.NamedLocks, bytes: holderSize + h.cost(len(c.Key))}
+		need := demand{class: command.NamedLocks, bytes: holderSize + h.cost(len(c.Key)) + nameCost(c.Keyspace)}
 		if l == nil {
 			need.bytes += lockOverhead + allocSize(len(c.Key))
 		}

@@ -1,6 +1,7 @@
 package store
 
 import (
+	"slices"
 	"sync/atomic"
 	"unsafe"
 
@@ -13,7 +14,7 @@ const (
 	indexSlot       = 20
 	heapSlot        = 20
 	listSlot        = 10
-	valueOverhead   = int64(unsafe.Sizeof(value{})) + indexSlot + heapSlot + listSlot
+	valueSlots      = indexSlot + listSlot // its heap holds plain pointers
 	sessionOverhead = sessionSize + indexSlot + heapSlot + listSlot
 	lockOverhead    = int64(unsafe.Sizeof(lock{})) + indexSlot + heapSlot
 )
@@ -40,14 +41,30 @@ func bucketCost(name string) int64 {
 // allocSize approximates the allocator's size class for n bytes.
 func allocSize(n int) int64 { return int64(n+15) &^ 15 }
 
-// maxAllocSize is an upper bound on the capacity of an allocation of n bytes. Large ones are rounded
-// up to whole pages.
-func maxAllocSize(n int) int64 {
-	const pageSize = 8 << 10
-	return allocSize(n + min(n/4, pageSize))
+const (
+	maxSmallAlloc = 32 << 10 // the largest size class; larger allocations take whole pages
+	allocPageSize = 8 << 10
+)
+
+// sizeClass returns exactly what the allocator provides for n bytes without pointers.
+func sizeClass(n int) int64 {
+	if n > maxSmallAlloc {
+		return int64(n+allocPageSize-1) &^ (allocPageSize - 1)
+	}
+	return int64(sizeClasses[(n+7)/8])
 }
 
-func valueCost(keyLen int) int64 { return valueOverhead + allocSize(keyLen) }
+// sizeClasses holds the size class of each multiple of 8 bytes. Growing a slice reveals it.
+var sizeClasses = func() (classes [maxSmallAlloc/8 + 1]uint16) {
+	class := 0
+	for i := range classes {
+		if 8*i > class {
+			class = cap(slices.Grow([]byte(nil), 8*i))
+		}
+		classes[i] = uint16(class)
+	}
+	return classes
+}()
 
 // Limits bounds the memory usage of a store. 0 means no limit.
 type Limits struct {

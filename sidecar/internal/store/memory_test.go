@@ -23,7 +23,7 @@ func (fx *fixture) auditMemory() (reported, summed int64) {
 			before := values
 			values += bucketCost(b.name.Bucket)
 			for v := range b.values.All() {
-				values += v.cost
+				values += b.costOf(v)
 			}
 			if values-before != b.bytes {
 				fx.t.Fatalf("bucket %v: computed %d bytes, charged %d", b.name, values-before, b.bytes)
@@ -285,6 +285,7 @@ func TestEviction_NotTriggeredByOversizedWritesOrReads(t *testing.T) {
 // The 20% tolerance allows for the race detector and for hashes. Other estimates are within 10%.
 func TestMemory_EstimateMatchesHeapUsage(t *testing.T) {
 	check.Slow(t)
+	const entries = 30_000
 	keyFor := func(i int) []byte { return fmt.Append(nil, "name", i) }
 	lock := func(key []byte, i int) *command.LockAcquire {
 		return &command.LockAcquire{
@@ -331,6 +332,20 @@ func TestMemory_EstimateMatchesHeapUsage(t *testing.T) {
 				TTLMillis: 60_000,
 			}
 		},
+		"short strings": func(i int) command.Command {
+			return &command.Set{Header: forKey(keyFor(i)), Value: make([]byte, i%100), Evictable: true}
+		},
+		"strings with a TTL": func(i int) command.Command {
+			return &command.Set{Header: forKey(keyFor(i)), Value: randomBytes(i % 2000), Expiry: command.Expiry{TTLMillis: 1000}}
+		},
+		"appended strings": func(i int) command.Command {
+			return &command.Append{Header: forKey(keyFor(i / 10)), Value: randomBytes(i % 700), MaxLength: 1 << 20}
+		},
+		"hashes of 2 fields":                  field(2),
+		"hashes of 5 fields":                  field(5),
+		"hashes of 20 fields":                 field(20),
+		"hashes of 33 fields":                 field(33),
+		"hashes of 1,000 fields":              field(1000),
 		"hashes of 1 field":                   field(1),
 		"hashes of 9 fields":                  field(9),
 		"hashes of 100 fields":                field(100),
@@ -341,11 +356,12 @@ func TestMemory_EstimateMatchesHeapUsage(t *testing.T) {
 	} {
 		fx := newFixture(t)
 		before := check.HeapBytes()
-		for i := range 30_000 {
+		for i := range entries {
 			fx.apply(build(i))
 		}
 		allocated := check.HeapBytes() - before
-		reported := commandtest.Run(fx.apply, &command.GetStats{}).Response.Bytes
+		chargedForDisk := entries * nameCost(build(0).Head().Keyspace)
+		reported := commandtest.Run(fx.apply, &command.GetStats{}).Response.Bytes - chargedForDisk
 		if reported < allocated*80/100 || reported > allocated*120/100 {
 			t.Errorf("%s: estimated %d bytes, measured %d", name, reported, allocated)
 		}

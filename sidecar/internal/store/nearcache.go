@@ -22,12 +22,12 @@ type CacheTracker interface {
 // the store.
 func (s *Store) TrackCaches(tracker CacheTracker) { s.cacheTracker = tracker }
 
-func (sh *shard) fill(v *value, c *command.Fill) command.Result {
+func (sh *shard) fill(v value, c *command.Fill) command.Result {
 	r := readString(&c.Header, v, &c.Response.ValueResponse)
 	age, valid := command.MaxCacheAge, command.MaxCacheAge.Milliseconds()
-	if v != nil {
-		age = time.Duration(c.Now-int64(v.revision>>logicalBits)) * time.Millisecond
-		if v.dueAt != 0 {
+	if !v.IsNil() {
+		age = time.Duration(c.Now-int64(v.Revision>>logicalBits)) * time.Millisecond
+		if v.ExpiresAt != 0 {
 			valid = min(valid, v.ttlMillis(c.Now)-1) // Now is rounded down
 		}
 	}
@@ -36,8 +36,8 @@ func (sh *shard) fill(v *value, c *command.Fill) command.Result {
 		return r
 	}
 	c.Response.ValidMillis = valid
-	if v != nil { // hits do not reach the store, and must not make the value look unused
-		v.cachedSeconds = max(v.cachedSeconds, uint8(valid/1000))
+	if !v.IsNil() { // hits do not reach the store, and must not make the value look unused
+		v.CachedSeconds = max(v.CachedSeconds, uint8(valid/1000))
 	}
 	return r
 }

@@ -100,11 +100,13 @@ func (r *Recovery) dropExpired(sh *shard) {
 			sh.deadlines[0].expire(sh, now) // a lock's renewal is a complete record
 		}
 	}
-	for v := sh.nextToExpire(); v != nil && v.expired(now); v = sh.nextToExpire() {
-		if r.index.isExtended(recValueMeta, v.bucket.name, v.key) {
-			sh.setExpiry(v, now+1)
+	for len(sh.bucketDeadlines) > 0 && sh.bucketDeadlines[0].expiry().expired(now) {
+		b := sh.bucketDeadlines[0].(*bucket)
+		v := b.nextToExpire()
+		if r.index.isExtended(recValueMeta, b.name, v.Key()) {
+			sh.setExpiry(b, v, now+1)
 		} else {
-			v.expire(sh, now)
+			sh.expireValue(b, v)
 		}
 	}
 }

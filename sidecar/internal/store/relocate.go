@@ -23,8 +23,11 @@ func (sess *session) relocate() *session {
 	return sess
 }
 
-func (v *value) relocate() *value {
-	v.key = strings.Clone(v.key)
-	v.data = relocateData(v.data)
-	return v
+// relocate returns a copy of v that must replace it.
+func (v value) relocate() value {
+	moved := v.copyAs(bytesOf(v.Key()))
+	if b := moved.Box(); b != nil {
+		b.data = relocateData(b.data)
+	}
+	return moved
 }

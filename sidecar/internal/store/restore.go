@@ -173,56 +173,49 @@ func (sh *shard) restoreValue(r *record, c *command.Header) {
 	sh.watches.invalidate(c)
 	v := sh.peekValue(c)
 	if r.kind == recValue || r.kind == recHash {
-		if v == nil {
-			v = sh.insertValue(c)
-		}
-		v.data = slices.Clone(r.data)
-		v.uncompressedLen = uint32(r.uncompressedLen)
-		v.isCacheEntry = r.isCacheEntry
-		v.tail = nil
-		v.hash = nil
-		if r.kind == recHash {
-			v.hash = newFields()
-		}
-		sh.chargeValue(v, v.baseCost())
-		sh.setExpiry(v, r.expiresAt)
+		old := v
+		v = newValueOf(r)
+		sh.putValue(c, old, v)
 	}
-	if v == nil {
+	if v.IsNil() {
 		return // a later record removed it
 	}
 	switch r.kind {
 	case recValueDelete:
-		sh.markRemoved(v.key, r.revision)
-		sh.unlinkValue(v)
+		sh.markRemoved(v.Key(), r.revision)
+		sh.unlinkValue(sh.lookupBucket(c), v)
 		return
 	case recValueMeta:
 		// An expiry does not change the revision. The record's is older if the value comes from a
 		// later snapshot, and the appends that follow that snapshot must still find their base.
-		sh.setExpiry(v, r.expiresAt)
+		sh.setExpiry(sh.lookupBucket(c), v, r.expiresAt)
 		return
 	case recValueAppend:
-		if v.hash != nil || v.revision != r.baseRevision || v.length() != r.baseLength {
+		if v.hash() != nil || v.Revision != r.baseRevision || v.length() != r.baseLength {
 			return // already applied, or superseded by a later record
 		}
-		v.extend(r.data)
-		sh.chargeValue(v, v.baseCost())
+		v = sh.extend(c, v, r.data)
 	case recHash, recHashSet, recHashDelete:
-		if v.hash == nil {
+		if v.hash() == nil {
 			return // a later record replaced it
 		}
-		sh.restoreFields(v, r)
+		if r.kind == recHashDelete {
+			sh.removeFields(c, v, r.fields)
+		} else {
+			sh.setFields(c, v, r.fields)
+		}
 	}
-	v.revision = r.revision
+	v.Revision = r.revision
 }
 
-func (sh *shard) restoreFields(v *value, r *record) {
-	if r.kind == recHashDelete {
-		for _, name := range r.fields {
-			sh.removeField(v, name)
-		}
-		return
+// newValueOf returns the string of a recValue, or the hash of a recHash without its fields.
+func newValueOf(r *record) (v value) {
+	if r.kind == recHash {
+		v = newHash(r.key)
+	} else {
+		v = newString(r.key, cloneUnlessPackable(r.data, r.uncompressedLen), r.uncompressedLen)
 	}
-	for i := 0; i+1 < len(r.fields); i += 2 {
-		sh.setField(v, field{string(r.fields[i]), slices.Clone(r.fields[i+1])})
-	}
+	v.ExpiresAt = r.expiresAt
+	v.IsCacheEntry = r.isCacheEntry
+	return v
 }

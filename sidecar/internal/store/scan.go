@@ -35,15 +35,15 @@ func (sh *shard) scan(c *command.Scan) (keyCount int) {
 	sh.mu.Lock()
 	defer sh.mu.Unlock()
 	refreshTime(&c.Header, sh.number)
-	b := sh.buckets.Get(c.Keyspace.Bucket)
+	b := sh.lookupBucket(&c.Header)
 	if b == nil {
 		return 0
 	}
 	keyCount = b.values.Len()
 	w := &walker{shard: sh, header: &c.Header}
 	for v := range b.values.From(c.Cursor, "") {
-		isMatch := strings.HasPrefix(v.key, stringOf(c.KeyPrefix)) && !v.expired(c.Now)
-		if isMatch && !addToPage(c, v.key) {
+		isMatch := strings.HasPrefix(v.Key(), stringOf(c.KeyPrefix)) && !v.expired(c.Now)
+		if isMatch && !addToPage(c, v.Key()) {
 			break
 		}
 		if !w.advance() {
@@ -92,15 +92,15 @@ func (sh *shard) randomKey(c *command.RandomKey) (string, bool) {
 	refreshTime(&c.Header, sh.number)
 	w := &walker{shard: sh, header: &c.Header}
 	for {
-		b := sh.buckets.Get(c.Keyspace.Bucket)
+		b := sh.lookupBucket(&c.Header)
 		if b == nil {
 			return "", false
 		}
 		v := b.values.Pick(c.Seed / command.Shards)
 		if !v.expired(c.Now) {
-			return v.key, true
+			return v.Key(), true
 		}
-		v.expire(sh, c.Now)
+		sh.expireValue(b, v)
 		if !w.advance() {
 			return "", false
 		}

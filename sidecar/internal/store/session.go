@@ -84,8 +84,8 @@ func (sess *session) exists(now int64) bool {
 	return sess != nil && sess.data != nil && (now < sess.expiresAt || sess.holder.active(now))
 }
 
-func sessionCost(idLen, dataLen int) int64 {
-	return sessionOverhead + allocSize(idLen) + int64(dataLen)
+func sessionCost(keyspace command.Keyspace, idLen, dataLen int) int64 {
+	return sessionOverhead + nameCost(keyspace) + allocSize(idLen) + int64(dataLen)
 }
 
 // ownerCost is charged to every session, although those of one connection share the string: root in
@@ -93,8 +93,8 @@ func sessionCost(idLen, dataLen int) int64 {
 func ownerCost(name string) int64 { return allocSize(len(name)) }
 
 func (sess *session) estimateCost() int64 {
-	return sessionCost(len(sess.key), cap(sess.data)) + ownerCost(sess.owner) + sess.holderCost() +
-		labelCost(len(sess.labelText()))
+	return sessionCost(sess.keyspace.name, len(sess.key), cap(sess.data)) + ownerCost(sess.owner) +
+		sess.holderCost() + labelCost(len(sess.labelText()))
 }
 
 // holderCost estimates the memory usage of the lock holder and its slot in keyspace.locked.
@@ -258,7 +258,7 @@ func (sh *shard) lockAndRead(sess *session, c *command.SessionOpen) command.Resu
 		h := newHolder(&c.Claim, c.Now)
 		need := demand{
 			class: command.ProbationarySessions,
-			bytes: sessionCost(len(c.Key), 0) + ownerCost(c.Caller.User) + sessionHolderOverhead + h.cost(len(c.Key)),
+			bytes: sessionCost(c.Keyspace, len(c.Key), 0) + ownerCost(c.Caller.User) + sessionHolderOverhead + h.cost(len(c.Key)),
 		}
 		if sess == nil && !sh.fits(need) {
 			return sh.outOfMemory(need)

@@ -81,7 +81,7 @@ func (sh *shard) snapshot(emit func(record []byte), afterEntry func(size int)) {
 	}
 	for bucket := range sh.buckets.All() {
 		for v := range bucket.values.All() {
-			v.snapshot(encode, finishEntry)
+			v.snapshot(bucket.name, encode, finishEntry)
 			finishEntry()
 		}
 	}

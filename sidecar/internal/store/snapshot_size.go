@@ -5,11 +5,30 @@ import "github.com/coatcheck/coatcheck/sidecar/internal/command"
 // shardStateBytes bounds the size of a shard's revision counters in a snapshot, with its framing.
 const shardStateBytes = 80 + 9*removalSlots
 
-// EstimateSnapshotSize estimates the bytes that a snapshot of all shards takes on disk. An entry is
-// larger in memory than in a snapshot, unless the name of its keyspace is very long.
+// maxFreeNameLen is how many bytes of a keyspace's names cost an entry nothing. Memory holds the names
+// once, but every record repeats them. Charging for the rest bounds a snapshot at about 1.5 times the
+// store's size, which the default memory limit needs on a small disk.
+const maxFreeNameLen = 64
+
+func nameLen(k command.Keyspace) int64 { return int64(len(k.Tenant) + len(k.Bucket)) }
+
+// nameCost returns what each value, session and lock holder is charged for its keyspace's names.
+func nameCost(k command.Keyspace) int64 { return nameLen(k) - freeNameBytes(k) }
+
+func freeNameBytes(k command.Keyspace) int64 { return min(nameLen(k), maxFreeNameLen) }
+
+func (sh *shard) addFreeNameBytes(delta int64) {
+	sh.freeNameBytes += delta
+	sh.store.freeNameBytes.Add(delta)
+}
+
+// EstimateSnapshotSize estimates generously the bytes that a snapshot of all shards takes on disk.
+// The overhead of a session or a lock covers the free part of its names, but that of a value does not.
 func (s *Store) EstimateSnapshotSize(withValues bool) int64 {
 	size := s.Size()
-	if !withValues {
+	if withValues {
+		size += s.freeNameBytes.Load()
+	} else {
 		size -= s.total.valueBytes()
 	}
 	return max(0, size) + s.EstimateEmptySnapshotSize()
@@ -23,8 +42,8 @@ func (s *Store) EstimateEmptySnapshotSize() (size int64) {
 	return size
 }
 
-// MeasureExpired returns the part of Size that belongs to sessions and values that have expired at
-// now, but have not been removed. It visits every entry that has a TTL.
+// MeasureExpired returns the part of EstimateSnapshotSize that belongs to sessions and values that have
+// expired at now, but have not been removed. It may visit every entry.
 func (s *Store) MeasureExpired(now int64) (size int64) {
 	for _, t := range s.tenants.Load().all {
 		for i := range t.shards {
@@ -42,10 +61,14 @@ func (sh *shard) measureExpired(now int64) (size int64) {
 			size += sess.estimateCost()
 		}
 	}
-	for _, b := range sh.bucketDeadlines {
-		for _, entry := range b.(*bucket).deadlines {
-			if v := entry.(*value); v.expired(now) {
-				size += v.cost
+	for _, entry := range sh.bucketDeadlines {
+		b := entry.(*bucket)
+		if !b.expired(now) {
+			continue
+		}
+		for v := range b.values.All() {
+			if v.expired(now) {
+				size += b.costOf(v) + freeNameBytes(b.name)
 			}
 		}
 	}

@@ -23,6 +23,7 @@ type Store struct {
 	maxWriteBytes   int                            // see LimitWrites; 0 means no limit
 	encrypted       bool                           // see MarkEncrypted
 
+	freeNameBytes        atomic.Int64 // the sum over all shards
 	grantsSuspendedUntil atomic.Int64 // see Salvage.SuspendGrants
 }
 
@@ -53,6 +54,8 @@ type shard struct {
 	lockCount    int                             // only named locks
 	bytes        int64                           // estimated memory of everything in the shard
 	classBytes   [command.MemoryClassCount]int64 // parts of bytes
+
+	freeNameBytes int64 // see maxFreeNameLen; the sum over all values
 
 	revision uint64 // last revision issued
 

@@ -100,7 +100,7 @@ func (fx *fixture) assertEmpty() {
 			fx.t.Fatalf("shard %d of tenant %s still has %d buckets, %d keyspaces and %d deadlines",
 				sh.number, sh.tenant.name, sh.buckets.Len(), sh.keyspaces.Len(), len(sh.deadlines)+len(sh.bucketDeadlines))
 		}
-		if sh.valueCount != 0 || sh.sessionCount != 0 || sh.lockCount != 0 || sh.bytes != 0 ||
+		if sh.valueCount != 0 || sh.freeNameBytes != 0 || sh.sessionCount != 0 || sh.lockCount != 0 || sh.bytes != 0 ||
 			sh.classBytes != [command.MemoryClassCount]int64{} {
 			fx.t.Fatalf("empty shard %d of tenant %s has non-zero counters %+v",
 				sh.number, sh.tenant.name, []any{sh.valueCount, sh.sessionCount, sh.lockCount, sh.bytes, sh.classBytes})
@@ -128,12 +128,9 @@ func (fx *fixture) assertInvariants() {
 		sh.assertEvictionIndexes(fx.t)
 		values, locks := 0, 0
 		for b := range sh.buckets.All() {
-			name := b.name.Bucket
-			check(b.deadlines, fmt.Sprintf("shard %d, bucket %q", sh.number, name))
 			values += b.values.Len()
-			if b.values.Len() == 0 || b.values.Len() != len(b.valueList) ||
-				sh.bucketList[b.listIndex] != b || b.dueAt != b.deadlines.earliest() {
-				fx.t.Fatalf("shard %d, bucket %q: %+v", sh.number, name, b)
+			if b.values.Len() == 0 || sh.bucketList[b.listIndex] != b || b.dueAt != b.nextToExpire().deadlineOr(0) {
+				fx.t.Fatalf("shard %d, bucket %q: %+v", sh.number, b.name.Bucket, b)
 			}
 		}
 		for ks := range sh.keyspaces.All() {

@@ -15,153 +15,22 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/internal/store/container"
 )
 
-// bucket holds a shard's values for one keyspace. A flush drops the bucket in one operation.
-type bucket struct {
-	deadline  // earliest expiry among the values
-	name      command.Keyspace
-	values    container.Index[*value]
-	valueList []*value     // for random sampling; the evictable values come first
-	deadlines deadlineHeap // values with an expiry
-
-	evictableCount   int
-	bytes            int64 // estimated memory of the bucket and its values
-	unevictableBytes int64 // the part of bytes that unevictable values use
-
-	listIndex int // index into shard.bucketList
-}
-
-// IndexKey implements container.Keyed.
-func (b *bucket) IndexKey() string { return b.name.Bucket }
-
-// IndexKey implements container.Keyed.
-func (v *value) IndexKey() string { return v.key }
-
-// expire drops one expired value.
-func (b *bucket) expire(sh *shard, now int64) { b.deadlines[0].expire(sh, now) }
-
-// ensureBucket returns the command's bucket, creating it if necessary.
-func (sh *shard) ensureBucket(c *command.Header) *bucket {
-	b := sh.buckets.Get(c.Keyspace.Bucket)
-	if b == nil {
-		b = &bucket{
-			name: c.Keyspace, listIndex: len(sh.bucketList),
-			bytes: bucketCost(c.Keyspace.Bucket),
-		}
-		sh.chargeClass(command.EvictableValues, b.bytes)
-		sh.buckets.Insert(b)
-		sh.bucketList = append(sh.bucketList, b)
-		sh.bucketWeights = sh.bucketWeights.appendZero()
-	}
-	return b
-}
-
-func (sh *shard) dropBucket(b *bucket) {
-	evictable, unevictable := b.charges()
-	sh.chargeClass(command.EvictableValues, -evictable)
-	sh.chargeClass(command.UnevictableValues, -unevictable)
-	sh.addEvictable(b, -b.evictableCount)
-	sh.bucketDeadlines.schedule(b, 0)
-	sh.buckets.Remove(b)
-	sh.bucketList = swapRemove(sh.bucketList, b.listIndex)
-	sh.bucketWeights = container.Shrink(sh.bucketWeights[:len(sh.bucketList)])
-	if b.listIndex < len(sh.bucketList) {
-		moved := sh.bucketList[b.listIndex]
-		moved.listIndex = b.listIndex
-		sh.bucketWeights.add(moved.listIndex, moved.evictableCount)
-	}
-}
-
-// setExpiry sets when a value expires; 0 means never.
-func (sh *shard) setExpiry(v *value, at int64) {
-	b := v.bucket
-	b.deadlines.schedule(v, at)
-	if first := b.deadlines.earliest(); first != b.dueAt {
-		sh.bucketDeadlines.schedule(b, first)
-	}
-	sh.chargeValue(v, v.cost) // the class can depend on the expiry
-}
-
-// nextToExpire returns the value with the earliest deadline, or nil if none has a TTL.
-func (sh *shard) nextToExpire() *value {
-	if len(sh.bucketDeadlines) == 0 {
-		return nil
-	}
-	return sh.bucketDeadlines[0].(*bucket).deadlines[0].(*value)
-}
-
-// value is a string or a hash. String bytes are never modified in place, so readers can use them
-// after the shard is unlocked.
-type value struct {
-	deadline
-	bucket          *bucket
-	key             string
-	data            []byte  // string contents, excluding tail
-	tail            *[]byte // bytes appended since the last set, or nil
-	hash            *fields // nil for a string
-	cost            int64   // estimated memory, as charged
-	uncompressedLen uint32  // 0 if data is not compressed
-	listIndex       int32   // index into bucket.valueList
-
-	// Eviction samples the following fields, so they share a cache line.
-	revision      uint64 // reported to clients as the version
-	lastAccess    uint32 // Unix seconds
-	cachedSeconds uint8  // for how long after lastAccess a near cache may serve it
-	isCacheEntry  bool   // see command.Set.Evictable
-}
+func (v value) expired(now int64) bool { return v.ExpiresAt != 0 && v.ExpiresAt <= now }
 
 // length returns the uncompressed length of a string.
-func (v *value) length() int {
-	if v.uncompressedLen > 0 {
-		return int(v.uncompressedLen) + len(v.tailBytes())
-	}
-	return len(v.data) + len(v.tailBytes())
-}
-
-func (v *value) tailBytes() []byte {
-	if v.tail == nil {
-		return nil
-	}
-	return *v.tail
-}
-
-// baseCost returns the memory usage of a string, or of a hash without fields.
-func (v *value) baseCost() int64 {
-	if v.hash != nil {
-		return valueCost(len(v.key)) + hashCost(0)
-	}
-	return valueCost(len(v.key)) + int64(cap(v.data)+cap(v.tailBytes()))
+func (v value) length() int {
+	r := v.rawResponse()
+	return r.Len()
 }
 
 // deleteValue removes a value at a new revision and emits a record.
-func (sh *shard) deleteValue(v *value, now int64) {
+func (sh *shard) deleteValue(b *bucket, v value, now int64) {
 	revision := sh.nextRevision(now)
-	sh.removalRevisions[removalSlot(v.key)] = revision
-	r := v.record(recValueDelete)
+	sh.removalRevisions[removalSlot(v.Key())] = revision
+	r := v.record(b.name, recValueDelete)
 	r.revision = revision
 	sh.emitRecord(r)
-	sh.unlinkValue(v)
-}
-
-func (sh *shard) unlinkValue(v *value) {
-	b := v.bucket
-	sh.setExpiry(v, 0)
-	sh.chargeValueAs(v, command.UnevictableValues, 0) // like the last value, which takes its place
-	b.values.RemoveAndRelocate(v, (*value).relocate)
-	b.valueList = swapRemove(b.valueList, int(v.listIndex))
-	if int(v.listIndex) < len(b.valueList) {
-		b.valueList[v.listIndex].listIndex = v.listIndex
-	}
-	sh.valueCount--
-	if b.values.Len() == 0 {
-		sh.dropBucket(b)
-	}
-}
-
-// swapRemove removes list[i] by moving the last element into its position.
-func swapRemove[T any](list []*T, i int) []*T {
-	last := len(list) - 1
-	list[i], list[last] = list[last], nil
-	return container.Shrink(list[:last])
+	sh.unlinkValue(b, v)
 }
 
 const removalSlots = 16
@@ -170,22 +39,22 @@ const removalSlots = 16
 func removalSlot(key string) uint64 { return xxhash.Sum64String(key) % removalSlots }
 
 // peekValue is like lookupValue but ignores expiry and does not count as an access.
-func (sh *shard) peekValue(c *command.Header) *value {
-	if b := sh.buckets.Get(c.Keyspace.Bucket); b != nil {
+func (sh *shard) peekValue(c *command.Header) value {
+	if b := sh.lookupBucket(c); b != nil {
 		return b.values.Get(stringOf(c.Key))
 	}
-	return nil
+	return value{}
 }
 
 // lookupValue returns the value of the command's key, or nil if it is missing or expired.
-func (sh *shard) lookupValue(c *command.Header) *value {
+func (sh *shard) lookupValue(c *command.Header) value {
 	v := sh.peekValue(c)
-	if v == nil {
-		return nil
+	if v.IsNil() {
+		return value{}
 	}
 	if v.expired(c.Now) {
-		v.expire(sh, c.Now)
-		return nil
+		sh.expireValue(sh.lookupBucket(c), v)
+		return value{}
 	}
 	v.recordAccess(c.Now)
 	return v
@@ -193,58 +62,37 @@ func (sh *shard) lookupValue(c *command.Header) *value {
 
 // stringWrite is the new state of a string.
 type stringWrite struct {
-	data            []byte // passes to the store
+	data            []byte // see newString
 	uncompressedLen int    // 0 if data is not compressed
 	expiresAt       int64
 	isCacheEntry    bool
 }
 
-// replacing deducts the memory of the value that a write replaces, which may be nil.
-func (d demand) replacing(old *value) demand {
+// deductReplaced deducts the memory of the value that a write replaces, which may be nil.
+func (sh *shard) deductReplaced(d demand, keyspace command.Keyspace, old value) demand {
 	// A value that ceases to be evictable counts in full toward the limit of its new class.
-	if old != nil && (old.class() == d.class || !d.class.IsUnevictable()) {
-		d.bytes = max(0, d.bytes-old.cost)
+	if !old.IsNil() && (sh.classOf(old) == d.class || !d.class.IsUnevictable()) {
+		d.bytes = max(0, d.bytes-old.cost()-nameCost(keyspace))
 	}
 	return d
 }
 
 // putString stores a string and returns r. If a memory limit would be exceeded, it changes nothing
 // and returns a rejection instead.
-func (sh *shard) putString(v *value, c *command.Header, w stringWrite, r command.Result) command.Result {
-	cost := valueCost(len(c.Key)) + int64(cap(w.data))
-	need := demand{class: sh.store.valueClass(w.isCacheEntry, w.expiresAt), bytes: cost}.replacing(v)
+func (sh *shard) putString(old value, c *command.Header, w stringWrite, r command.Result) command.Result {
+	cost := stringCost(len(c.Key), len(w.data), w.uncompressedLen) + nameCost(c.Keyspace)
+	need := sh.deductReplaced(demand{class: sh.store.valueClass(w.isCacheEntry, w.expiresAt), bytes: cost}, c.Keyspace, old)
 	if !sh.fits(need) {
 		return sh.outOfMemory(need)
 	}
-	if v == nil {
-		v = sh.insertValue(c)
-	}
-	v.data = w.data
-	v.uncompressedLen = uint32(w.uncompressedLen)
-	v.isCacheEntry = w.isCacheEntry
-	v.tail = nil
-	v.hash = nil
-	v.revision = sh.nextRevision(c.Now)
-	sh.chargeValue(v, cost)
-	sh.setExpiry(v, w.expiresAt)
+	v := newString(c.Key, w.data, w.uncompressedLen)
+	v.ExpiresAt = w.expiresAt
+	v.IsCacheEntry = w.isCacheEntry
+	v.Revision = sh.nextRevision(c.Now)
+	sh.putValue(c, old, v)
 	sh.watches.invalidate(c)
 	sh.saveValue(v, c, recValue)
 	return r
-}
-
-// insertValue creates an empty value for the command's key.
-func (sh *shard) insertValue(c *command.Header) *value {
-	b := sh.ensureBucket(c)
-	v := &value{
-		bucket:     b,
-		key:        string(c.Key),
-		listIndex:  int32(len(b.valueList)),
-		lastAccess: uint32(c.Now / 1000),
-	}
-	b.values.Insert(v)
-	b.valueList = append(b.valueList, v)
-	sh.valueCount++
-	return v
 }
 
 // deadlineOf returns e on the store's clock, or 0 for no expiry.
@@ -259,8 +107,8 @@ func deadlineOf(e command.Expiry, now int64) int64 {
 }
 
 // readString puts a string into a response, or refuses if it is too large. v may be nil.
-func readString(c *command.Header, v *value, response *command.ValueResponse) command.Result {
-	if v == nil {
+func readString(c *command.Header, v value, response *command.ValueResponse) command.Result {
+	if v.IsNil() {
 		return command.Result{}
 	}
 	if size := int64(v.length()); c.ExceedsResponseLimit(size) {
@@ -271,29 +119,30 @@ func readString(c *command.Header, v *value, response *command.ValueResponse) co
 }
 
 // rawResponse returns a string without copying or decompressing it.
-func (v *value) rawResponse() command.ValueResponse {
-	return command.ValueResponse{Value: v.data, UncompressedLen: int(v.uncompressedLen), Tail: v.tailBytes()}
+func (v value) rawResponse() command.ValueResponse {
+	data, tail, uncompressedLen := v.parts()
+	return command.ValueResponse{Value: data, UncompressedLen: uncompressedLen, Tail: tail}
 }
 
 // deadlineOr returns the value's expiry time, or fallback if v is nil.
-func (v *value) deadlineOr(fallback int64) int64 {
-	if v == nil {
+func (v value) deadlineOr(fallback int64) int64 {
+	if v.IsNil() {
 		return fallback
 	}
-	return v.dueAt
+	return v.ExpiresAt
 }
 
 // satisfies evaluates the condition of a conditional write. v may be nil.
-func (v *value) satisfies(condition command.Condition, expected []byte) bool {
+func (v value) satisfies(condition command.Condition, expected []byte) bool {
 	switch condition {
 	case command.IfAbsent:
-		return v == nil
+		return v.IsNil()
 	case command.IfPresent:
-		return v != nil
+		return !v.IsNil()
 	case command.IfEqual:
-		return v != nil && v.equals(expected)
+		return !v.IsNil() && v.equals(expected)
 	case command.IfNotEqual:
-		return v != nil && !v.equals(expected)
+		return !v.IsNil() && !v.equals(expected)
 	}
 	return true
 }
@@ -303,9 +152,9 @@ func (v *value) satisfies(condition command.Condition, expected []byte) bool {
 const maxTokenLen = 255
 
 // equals compares the uncompressed bytes of a value.
-func (v *value) equals(expected []byte) bool {
+func (v value) equals(expected []byte) bool {
 	switch {
-	case v.hash != nil || v.length() != len(expected):
+	case v.hash() != nil || v.length() != len(expected):
 		return false
 	case len(expected) <= maxTokenLen:
 		return subtle.ConstantTimeCompare(v.contents(), expected) == 1
@@ -314,27 +163,27 @@ func (v *value) equals(expected []byte) bool {
 }
 
 // contents returns the uncompressed bytes of a string.
-func (v *value) contents() []byte {
+func (v value) contents() []byte {
 	r := v.rawResponse()
 	r.Flatten()
 	return r.Value
 }
 
-func (sh *shard) get(v *value, c *command.Get) command.Result {
+func (sh *shard) get(v value, c *command.Get) command.Result {
 	return readString(&c.Header, v, &c.Response)
 }
 
-func (sh *shard) strlen(v *value, c *command.Strlen) command.Result {
+func (sh *shard) strlen(v value, c *command.Strlen) command.Result {
 	c.Response.Length = int64(v.length())
 	return command.Result{Found: true}
 }
 
-func (sh *shard) set(v *value, c *command.Set) command.Result {
-	isHash := v != nil && v.hash != nil
+func (sh *shard) set(v value, c *command.Set) command.Result {
+	isHash := !v.IsNil() && v.hash() != nil
 	if isHash && c.ReturnOld || isHash && c.If >= command.IfEqual {
 		return command.Refuse(command.WrongType)
 	}
-	r := command.Result{Found: v != nil}
+	r := command.Result{Found: !v.IsNil()}
 	if c.ReturnOld {
 		r = readString(&c.Header, v, &c.Response)
 	}
@@ -347,7 +196,7 @@ func (sh *shard) set(v *value, c *command.Set) command.Result {
 	}
 	if w.data == nil {
 		if c.Cloned == nil {
-			c.Cloned = slices.Clone(c.Value)
+			c.Cloned = cloneUnlessPackable(c.Value, 0)
 		}
 		w.data = c.Cloned
 		w.uncompressedLen = 0
@@ -361,39 +210,39 @@ func (sh *shard) set(v *value, c *command.Set) command.Result {
 
 // saveValue emits a record for a changed value, or deletes the value if its new deadline has
 // passed.
-func (sh *shard) saveValue(v *value, c *command.Header, kind recordKind) {
+func (sh *shard) saveValue(v value, c *command.Header, kind recordKind) {
 	if v.expired(c.Now) {
-		sh.deleteValue(v, c.Now)
+		sh.deleteValue(sh.lookupBucket(c), v, c.Now)
 	} else {
-		sh.emitRecord(v.record(kind))
+		sh.emitRecord(v.record(c.Keyspace, kind))
 	}
 }
 
-func (sh *shard) del(v *value, c *command.Delete) command.Result {
-	if c.If >= command.IfEqual && v.hash != nil {
+func (sh *shard) del(v value, c *command.Delete) command.Result {
+	if c.If >= command.IfEqual && v.hash() != nil {
 		return command.Refuse(command.WrongType)
 	}
 	if !v.satisfies(c.If, c.Expected) {
 		return command.Result{Found: true}
 	}
-	sh.deleteValue(v, c.Now)
+	sh.deleteValue(sh.lookupBucket(&c.Header), v, c.Now)
 	return command.Result{Found: true, Applied: true}
 }
 
-func (sh *shard) getDel(v *value, c *command.GetDelete) command.Result {
+func (sh *shard) getDel(v value, c *command.GetDelete) command.Result {
 	r := readString(&c.Header, v, &c.Response)
 	if r.Found {
-		sh.deleteValue(v, c.Now)
+		sh.deleteValue(sh.lookupBucket(&c.Header), v, c.Now)
 	}
 	return r
 }
 
 // expire sets the expiry from TTLMillis or At, or clears it. A time in the past deletes the value.
-func (sh *shard) expire(v *value, c *command.Expire) command.Result {
-	if c.ReturnValue && v.hash != nil {
+func (sh *shard) expire(v value, c *command.Expire) command.Result {
+	if c.ReturnValue && v.hash() != nil {
 		return command.Refuse(command.WrongType)
 	}
-	if !v.satisfies(c.If, c.Expected) || !allowsExpiry(c.When, v.dueAt, deadlineOf(c.Expiry, c.Now)) {
+	if !v.satisfies(c.If, c.Expected) || !allowsExpiry(c.When, v.ExpiresAt, deadlineOf(c.Expiry, c.Now)) {
 		return command.Result{}
 	}
 	r := command.Result{Found: true}
@@ -403,11 +252,11 @@ func (sh *shard) expire(v *value, c *command.Expire) command.Result {
 	if r.Status == command.Refused {
 		return r
 	}
-	r.Applied = v.dueAt != 0 || c.TTLMillis > 0 || c.At > 0
+	r.Applied = v.ExpiresAt != 0 || c.TTLMillis > 0 || c.At > 0
 	if r.Applied {
 		sh.watches.invalidate(&c.Header)
 	}
-	sh.setExpiry(v, deadlineOf(c.Expiry, c.Now))
+	sh.setExpiry(sh.lookupBucket(&c.Header), v, deadlineOf(c.Expiry, c.Now))
 	sh.saveValue(v, &c.Header, recValueMeta)
 	return r
 }
@@ -430,16 +279,16 @@ func allowsExpiry(condition command.ExpiryCondition, old, at int64) bool {
 }
 
 // ttlMillis returns the milliseconds until v expires, or -1 if it never expires.
-func (v *value) ttlMillis(now int64) int64 {
-	if v.dueAt == 0 {
+func (v value) ttlMillis(now int64) int64 {
+	if v.ExpiresAt == 0 {
 		return -1
 	}
-	return v.dueAt - now
+	return v.ExpiresAt - now
 }
 
-func (sh *shard) ttl(v *value, c *command.TTL) command.Result {
+func (sh *shard) ttl(v value, c *command.TTL) command.Result {
 	c.Response.TTLMillis = v.ttlMillis(c.Now)
-	c.Response.IsHash = v.hash != nil
+	c.Response.IsHash = v.hash() != nil
 	return command.Result{Found: true}
 }
 
@@ -482,15 +331,15 @@ func addInteger(old []byte, exists bool, delta int64) (int64, command.Reason) {
 	}
 }
 
-func (sh *shard) incr(v *value, c *command.Incr) command.Result {
+func (sh *shard) incr(v value, c *command.Incr) command.Result {
 	var old []byte
 	switch {
-	case v == nil && c.MustExist:
+	case v.IsNil() && c.MustExist:
 		return command.Result{}
-	case v != nil && v.length() <= maxIntLen:
+	case !v.IsNil() && v.length() <= maxIntLen:
 		old = v.contents()
 	}
-	n, reason := addInteger(old, v != nil, c.Delta)
+	n, reason := addInteger(old, !v.IsNil(), c.Delta)
 	if reason != command.NoReason {
 		return command.Refuse(reason)
 	}
@@ -504,9 +353,9 @@ func (sh *shard) incr(v *value, c *command.Incr) command.Result {
 	return sh.putString(v, &c.Header, w, command.Result{Found: true})
 }
 
-func (sh *shard) incrFloat(v *value, c *command.IncrFloat) command.Result {
+func (sh *shard) incrFloat(v value, c *command.IncrFloat) command.Result {
 	n, ok := parseFloat(c.Increment)
-	if ok && v != nil {
+	if ok && !v.IsNil() {
 		if v.length() > maxFloatLen {
 			return command.Refuse(command.NotFloat)
 		}
@@ -549,12 +398,12 @@ func formatFloat(n *big.Float) []byte {
 	if string(digits) == "-0" {
 		return []byte{'0'}
 	}
-	return slices.Clip(digits)
+	return digits
 }
 
-func (sh *shard) append(v *value, c *command.Append) command.Result {
+func (sh *shard) append(v value, c *command.Append) command.Result {
 	oldLength := 0
-	if v != nil {
+	if !v.IsNil() {
 		oldLength = v.length()
 	}
 	length := int64(oldLength + len(c.Value))
@@ -562,22 +411,21 @@ func (sh *shard) append(v *value, c *command.Append) command.Result {
 	switch {
 	case length > int64(c.MaxLength):
 		return command.RefuseSize(command.TooLong, length)
-	case v == nil:
-		return sh.putString(nil, &c.Header, stringWrite{data: slices.Clone(c.Value)}, command.Result{})
+	case v.IsNil():
+		return sh.putString(v, &c.Header, stringWrite{data: cloneUnlessPackable(c.Value, 0)}, command.Result{})
 	case len(c.Value) == 0:
 		sh.watches.invalidate(&c.Header) // Redis counts this as a write
 		return command.Result{}
 	}
-	need := demand{class: v.class(), bytes: int64(v.growth(len(c.Value)))}
+	need := demand{class: sh.classOf(v), bytes: v.appendCost(len(c.Value))}
 	if !sh.fits(need) {
 		return sh.outOfMemory(need)
 	}
-	baseRevision := v.revision
-	v.extend(c.Value)
+	baseRevision := v.Revision
+	v = sh.extend(&c.Header, v, c.Value)
 	sh.watches.invalidate(&c.Header)
-	v.revision = sh.nextRevision(c.Now)
-	sh.chargeValue(v, v.baseCost())
-	change := v.record(recValueAppend)
+	v.Revision = sh.nextRevision(c.Now)
+	change := v.record(c.Keyspace, recValueAppend)
 	change.baseLength = oldLength
 	change.baseRevision = baseRevision
 	change.data = c.Value
@@ -585,59 +433,29 @@ func (sh *shard) append(v *value, c *command.Append) command.Result {
 	return command.Result{}
 }
 
-// maxContiguousLen is the length up to which an append copies the string instead of adding a tail,
-// which keeps short strings fast to read.
-const maxContiguousLen = 1 << 10
-
-// tailHeadroom returns the spare capacity that a tail of n bytes gets when it grows: a quarter, rounded
-// up. It ignores the rest of the string, which may be compressed to a fraction of its length.
-func tailHeadroom(n int) int { return (n + 3) / 4 }
-
-// staysContiguous reports whether an append of n bytes copies the string.
-func (v *value) staysContiguous(n int) bool {
-	return v.tail == nil && v.uncompressedLen == 0 && len(v.data)+n <= maxContiguousLen
+// extend appends to a string, and returns the value that now has its key.
+func (sh *shard) extend(c *command.Header, v value, suffix []byte) value {
+	if b := v.Box(); b != nil {
+		sh.updateValue(sh.lookupBucket(c), v, func() { b.appendToTail(suffix) })
+		return v
+	}
+	extended := v.concat(suffix)
+	sh.putValue(c, v, extended)
+	return extended
 }
 
-// growth returns the additional memory needed to append n bytes. The tail grows geometrically, so
-// the amortized cost of an append is independent of the string's length.
-func (v *value) growth(n int) int {
-	t := v.tailBytes()
-	switch {
-	case v.staysContiguous(n):
-		return n
-	case len(t)+n <= cap(t):
-		return 0
-	}
-	return len(t) + n + tailHeadroom(len(t)) - cap(t)
-}
-
-// extend appends b to a string without modifying bytes that readers may still reference.
-func (v *value) extend(b []byte) {
-	if v.staysContiguous(len(b)) {
-		v.data = slices.Concat(v.data, b)
-		return
-	}
-	if v.tail == nil {
-		v.tail = new([]byte)
-	}
-	if more := v.growth(len(b)); more > 0 {
-		*v.tail = append(make([]byte, 0, cap(*v.tail)+more), *v.tail...)
-	}
-	*v.tail = append(*v.tail, b...)
-}
-
-func (sh *shard) version(v *value, c *command.GetVersion) command.Result {
-	if v == nil {
+func (sh *shard) version(v value, c *command.GetVersion) command.Result {
+	if v.IsNil() {
 		c.Response.Version = max(1, sh.removalRevisions[removalSlot(string(c.Key))])
 		c.Response.TTLMillis = -1
 		return command.Result{}
 	}
 	r := command.Result{Found: true}
-	if v.revision != c.KnownVersion {
+	if v.Revision != c.KnownVersion {
 		r = readString(&c.Header, v, &c.Response.ValueResponse)
 	}
 	if r.Status == command.OK {
-		c.Response.Version = v.revision
+		c.Response.Version = v.Revision
 		c.Response.TTLMillis = v.ttlMillis(c.Now)
 	}
 	return r
@@ -647,29 +465,32 @@ func (sh *shard) version(v *value, c *command.GetVersion) command.Result {
 const recordChunkSize = 1 << 20
 
 // record returns a record for v that omits its tail and hash fields.
-func (v *value) record(kind recordKind) record {
+func (v value) record(keyspace command.Keyspace, kind recordKind) record {
+	data, _, uncompressedLen := v.parts()
 	return record{
-		kind: kind, keyspace: v.bucket.name, key: bytesOf(v.key), expiresAt: v.dueAt,
-		revision: v.revision, uncompressedLen: int(v.uncompressedLen), data: v.data, isCacheEntry: v.isCacheEntry,
+		kind: kind, keyspace: keyspace, key: bytesOf(v.Key()), expiresAt: v.ExpiresAt,
+		revision: v.Revision, uncompressedLen: uncompressedLen, data: data, isCacheEntry: v.IsCacheEntry,
 	}
 }
 
 // snapshot emits the records that recreate v. A large hash or a string with a tail needs several.
 // afterChunk is called between the records of a hash and may unlock the shard temporarily.
-func (v *value) snapshot(emit func(record), afterChunk func()) {
-	if v.hash == nil {
-		emit(v.record(recValue))
-		r := v.record(recValueAppend)
-		r.baseRevision = v.revision
-		r.baseLength = v.length() - len(v.tailBytes())
-		for r.data = range slices.Chunk(v.tailBytes(), recordChunkSize) {
+func (v value) snapshot(keyspace command.Keyspace, emit func(record), afterChunk func()) {
+	if v.hash() == nil {
+		r := v.record(keyspace, recValue)
+		emit(r)
+		_, tail, _ := v.parts()
+		r.kind = recValueAppend
+		r.baseRevision = v.Revision
+		r.baseLength = v.length() - len(tail)
+		for r.data = range slices.Chunk(tail, recordChunkSize) {
 			emit(r)
 			r.baseLength += len(r.data)
 		}
 		return
 	}
-	r, size := v.record(recHash), 0
-	v.hash.Clone().Ascend(func(f field) bool {
+	r, size := v.record(keyspace, recHash), 0
+	v.hash().Clone().Ascend(func(f field) bool {
 		if size >= recordChunkSize {
 			emit(r)
 			afterChunk()
@@ -746,14 +567,14 @@ func (sh *shard) flush(c command.Command, revision uint64) {
 			}
 		}
 	default:
-		if b := sh.buckets.Get(flush.Keyspace.Bucket); b != nil {
+		if b := sh.lookupBucket(&flush.Header); b != nil {
 			sh.flushBucket(b, revision)
 		}
 	}
 }
 
 func (sh *shard) flushBucket(b *bucket, revision uint64) {
-	sh.markFlushed(b.values.Len(), revision)
+	sh.markFlushed(revision)
 	sh.dropBucket(b)
 }
 
@@ -763,7 +584,9 @@ func (sh *shard) dropValues(revision uint64) {
 		sh.chargeClass(command.EvictableValues, -sh.classBytes[command.EvictableValues])
 		sh.chargeClass(command.UnevictableValues, -sh.classBytes[command.UnevictableValues])
 		sh.evictableCount().Store(0)
-		sh.markFlushed(sh.valueCount, revision)
+		sh.markFlushed(revision)
+		sh.valueCount = 0
+		sh.addFreeNameBytes(-sh.freeNameBytes)
 		sh.buckets = container.Index[*bucket]{}
 		sh.bucketList = nil
 		sh.bucketWeights = nil
@@ -771,9 +594,8 @@ func (sh *shard) dropValues(revision uint64) {
 	}
 }
 
-// markFlushed accounts for the bulk removal of n values.
-func (sh *shard) markFlushed(n int, revision uint64) {
-	sh.valueCount -= n
+// markFlushed raises the version that every missing key reports.
+func (sh *shard) markFlushed(revision uint64) {
 	for k := range sh.removalRevisions {
 		sh.removalRevisions[k] = max(sh.removalRevisions[k], revision)
 	}

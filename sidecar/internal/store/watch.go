@@ -39,8 +39,8 @@ func watchKeyOf(c *command.Header) watchKey {
 }
 
 // token returns the watch token for the key's current value, which may be nil.
-func (w watch) token(v *value) uint64 {
-	if v == nil {
+func (w watch) token(v value) uint64 {
+	if v.IsNil() {
 		return w.id << 1
 	}
 	return w.id<<1 | 1
@@ -74,7 +74,7 @@ func (t *watchTable) dropLeastRecentlyUsed() {
 	delete(t.entries, victim)
 }
 
-func (sh *shard) watchValue(v *value, c *command.Watch) command.Result {
+func (sh *shard) watchValue(v value, c *command.Watch) command.Result {
 	t := &sh.watches
 	if t.entries == nil {
 		t.entries = make(map[watchKey]watch)
@@ -94,7 +94,7 @@ func (sh *shard) watchValue(v *value, c *command.Watch) command.Result {
 	return command.Result{}
 }
 
-func (sh *shard) checkWatch(v *value, c *command.CheckWatch) command.Result {
+func (sh *shard) checkWatch(v value, c *command.CheckWatch) command.Result {
 	w, ok := sh.watches.entries[watchKeyOf(&c.Header)]
 	c.Response.Unmodified = ok && w.token(v) == c.WatchToken
 	return command.Result{}

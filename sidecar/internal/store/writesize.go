@@ -53,11 +53,12 @@ func (s *Store) exceedsWriteLimit(c command.Command) bool {
 }
 
 // recordSize estimates how many bytes of records recreate v. It stops counting at limit.
-func (v *value) recordSize(limit int) int {
+func (v value) recordSize(limit int) int {
 	const fieldOverhead = 8
-	size := recordOverhead + len(v.data) + len(v.tailBytes())
-	if v.hash != nil {
-		v.hash.Ascend(func(f field) bool {
+	data, tail, _ := v.parts()
+	size := recordOverhead + len(data) + len(tail)
+	if v.hash() != nil {
+		v.hash().Ascend(func(f field) bool {
 			size += fieldOverhead + len(f.name) + len(f.data)
 			return size <= limit
 		})

@@ -37,28 +37,25 @@ func fieldKey(b []byte) field { return field{name: stringOf(b)} }
 // typically half full.
 const (
 	hashOverhead = 112
-	fieldSize    = int64(unsafe.Sizeof(field{}))
+	fieldSize    = int(unsafe.Sizeof(field{}))
 	fieldSlot    = 88
 )
 
 // hashCost estimates the tree overhead of a hash with the given number of fields.
 func hashCost(fields int) int64 {
-	if fields < 2*btreeDegree {
-		return hashOverhead + fieldSize<<bits.Len(uint(max(0, fields-1)))
+	if fields >= 2*btreeDegree {
+		return hashOverhead + int64(fields)*fieldSlot
 	}
-	return hashOverhead + int64(fields)*fieldSlot
+	rootBytes := fieldSize << bits.Len(uint(max(0, fields-1)))
+	if rootBytes > maxAllocWithoutHeader {
+		rootBytes += allocHeaderSize
+	}
+	return hashOverhead + sizeClass(rootBytes)
 }
 
-func fieldCost(f field) int64 { return tinyAllocSize(len(f.name)) + tinyAllocSize(cap(f.data)) }
-
-// tinyAllocSize is like allocSize for pointer-free data, which Go packs more tightly below 16
-// bytes.
-func tinyAllocSize(n int) int64 {
-	if n < 16 {
-		return int64(n+7) &^ 7
-	}
-	return allocSize(n)
-}
+// fieldCost charges a whole block for a name or a value below 16 bytes. Go packs those together, but
+// mostly with the garbage of the request.
+func fieldCost(f field) int64 { return allocSize(len(f.name)) + allocSize(cap(f.data)) }
 
 // maxFieldCost returns an upper bound on the memory usage of a new field. Allocator size classes
 // add up to 12.5%.

@@ -44,9 +44,13 @@ func allocSize(n int) int64 { return int64(n+15) &^ 15 }
 const (
 	maxSmallAlloc = 32 << 10 // the largest size class; larger allocations take whole pages
 	allocPageSize = 8 << 10
+
+	// A larger allocation that has pointers begins with a header.
+	maxAllocWithoutHeader = 512
+	allocHeaderSize       = 8
 )
 
-// sizeClass returns exactly what the allocator provides for n bytes without pointers.
+// sizeClass returns exactly what the allocator provides for n bytes, including any header.
 func sizeClass(n int) int64 {
 	if n > maxSmallAlloc {
 		return int64(n+allocPageSize-1) &^ (allocPageSize - 1)

@@ -282,7 +282,6 @@ func TestEviction_NotTriggeredByOversizedWritesOrReads(t *testing.T) {
 	}
 }
 
-// The 20% tolerance allows for the race detector and for hashes. Other estimates are within 10%.
 func TestMemory_EstimateMatchesHeapUsage(t *testing.T) {
 	check.Slow(t)
 	const entries = 30_000
@@ -362,7 +361,7 @@ func TestMemory_EstimateMatchesHeapUsage(t *testing.T) {
 		allocated := check.HeapBytes() - before
 		chargedForDisk := entries * nameCost(build(0).Head().Keyspace)
 		reported := commandtest.Run(fx.apply, &command.GetStats{}).Response.Bytes - chargedForDisk
-		if reported < allocated*80/100 || reported > allocated*120/100 {
+		if reported < allocated*90/100 || reported > allocated*110/100 {
 			t.Errorf("%s: estimated %d bytes, measured %d", name, reported, allocated)
 		}
 		runtime.KeepAlive(fx)

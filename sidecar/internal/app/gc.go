@@ -26,6 +26,11 @@ const (
 	scanHeadroomPercent = 25
 	minHeadroomPercent  = 4
 
+	// Marking an object takes time even if it has no pointers, so each allows headroomPerObject bytes.
+	// Their count includes garbage, so that is limited to a percentage of the live heap.
+	headroomPerObject        = 16
+	maxObjectHeadroomPercent = 10
+
 	// Replication allocates several times the size of the data, and a server that spends a second
 	// assisting the collector loses its leaderships. The soft limit still applies.
 	minServerGCPercent = 30
@@ -49,9 +54,10 @@ const (
 	releaseInterval = time.Second
 )
 
-// heapUsage describes the heap as of the last collection, in bytes.
+// heapUsage describes the heap as of the last collection, in bytes unless noted.
 type heapUsage struct {
 	live      int64
+	objects   int64 // a count, which includes garbage that has not been swept
 	scannable int64 // the part of the heap that contains pointers
 	roots     int64 // stacks and globals, which Go adds to live before it applies GOGC
 	unused    int64 // free slots in spans that are in use
@@ -66,6 +72,7 @@ func readHeapUsage() heapUsage {
 	}
 	return heapUsage{
 		live:      read("/gc/heap/live:bytes"),
+		objects:   read("/gc/heap/objects:objects"),
 		scannable: read("/gc/scan/heap:bytes"),
 		roots:     read("/gc/scan/stack:bytes") + read("/gc/scan/globals:bytes"),
 		unused:    read("/memory/classes/heap/unused:bytes"),
@@ -100,7 +107,9 @@ func newGCPolicy(storeLimit int64, cluster config.Cluster) gcPolicy {
 
 // headroom returns the garbage that may accumulate between collections.
 func (p gcPolicy) headroom(h heapUsage) int64 {
-	return max(p.baseHeadroom, min(h.scannable, h.live)*scanHeadroomPercent/100, h.live*minHeadroomPercent/100)
+	forScanning := min(h.scannable, h.live) * scanHeadroomPercent / 100
+	forMarking := min(h.objects*headroomPerObject, h.live*maxObjectHeadroomPercent/100)
+	return max(p.baseHeadroom, forScanning, forMarking, h.live*minHeadroomPercent/100)
 }
 
 func (p gcPolicy) percent(h heapUsage) int {

@@ -22,6 +22,17 @@ func TestGCPolicy_ServerCollectsLessOftenWithinSizingRule(t *testing.T) {
 	}
 }
 
+func TestGCPolicy_CollectsManySmallObjectsLessOften(t *testing.T) {
+	const limit = 1 << 30
+	policy := newGCPolicy(limit, config.Cluster{})
+	for objectSize, want := range map[int64]int{64: maxObjectHeadroomPercent, 256: 6, 4096: minHeadroomPercent} {
+		heap := heapUsage{live: limit, objects: limit / objectSize, scannable: limit / 10}
+		if got := policy.percent(heap); got < want-1 || got > want {
+			t.Errorf("with objects of %d bytes, GOGC = %d, want about %d", objectSize, got, want)
+		}
+	}
+}
+
 func TestGCPolicy_DoesNotMistakeCollectedGarbageForFragmentation(t *testing.T) {
 	const limit = 1 << 30
 	for _, role := range []config.Cluster{{}, {Role: config.RoleServer}} {

@@ -15,6 +15,10 @@ type Dump struct {
 	// may exceed it.
 	PageBytes    int  `cbor:"4,keyasint,omitzero"`
 	SessionsOnly bool `cbor:"5,keyasint,omitzero"`
+
+	// Buffer is optional, and passes to the local store, which may build the response in it. In a large
+	// store, collecting the pages would cost more than making them.
+	Buffer []byte `cbor:"-"`
 }
 
 // Op implements Command.

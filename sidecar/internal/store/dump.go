@@ -27,6 +27,8 @@ func (s *Store) MarkEncrypted() { s.encrypted = true }
 // replica. Like Snapshot, it ignores the time and includes expired entries.
 func (s *Store) dump(c *command.Dump) command.Result {
 	c.Response.Encrypted = s.encrypted
+	c.Response.Records = c.Buffer[:0]
+	c.Buffer = nil
 	tenants := slices.SortedFunc(slices.Values(s.selectTenants(&c.Header)), func(a, b *tenant) int {
 		return cmp.Compare(a.name, b.name)
 	})

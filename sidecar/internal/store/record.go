@@ -126,10 +126,16 @@ func (s *Store) OnShardChange(sink func(shard int, record []byte), canEvict Evic
 	s.canEvict = canEvict
 }
 
-// maxPooledBuffer is the capacity above which an encoding buffer is not reused.
-const maxPooledBuffer = 16 << 10
+// The capacities above which the buffer of a record, or of a batch of records, is not reused.
+const (
+	maxPooledBuffer = 16 << 10
+	maxPooledBatch  = 1 << 20
+)
 
-var bufferPool = sync.Pool{New: func() any { return new([]byte) }}
+var (
+	bufferPool = sync.Pool{New: func() any { return new([]byte) }}
+	batchPool  = sync.Pool{New: func() any { return new([]byte) }}
+)
 
 // emitRecord passes r to the sink, or adds it to the pending batch.
 func (sh *shard) emitRecord(r record) {
@@ -174,16 +180,20 @@ func (sh *shard) recordIncidentally(emit func()) {
 // combines them into one, so that recovery cannot apply half of a rename. The caller must have
 // locked the shards.
 func (s *Store) recordAtomically(shards []*shard, f func()) (changed bool) {
-	batch := []byte{byte(recBatch)}
+	batch := batchPool.Get().(*[]byte)
+	*batch = append((*batch)[:0], byte(recBatch))
 	for _, sh := range shards {
 		sh.changed = false
 		if !s.recordPerShard {
-			sh.pendingBatch = &batch
+			sh.pendingBatch = batch
 		}
 	}
 	f()
-	if len(batch) > 1 {
-		s.sink(-1, batch)
+	if len(*batch) > 1 {
+		s.sink(-1, *batch)
+	}
+	if cap(*batch) <= maxPooledBatch {
+		batchPool.Put(batch)
 	}
 	for _, sh := range shards {
 		for _, key := range sh.pendingKeys {

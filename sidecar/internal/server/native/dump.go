@@ -7,6 +7,7 @@ import (
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/clock"
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
+	"github.com/coatcheck/coatcheck/sidecar/internal/server"
 	"github.com/coatcheck/coatcheck/sidecar/internal/store"
 	"github.com/coatcheck/coatcheck/sidecar/internal/wire"
 )
@@ -14,6 +15,9 @@ import (
 // dumpPageBytes is the size of the pages that are read from a leader. A page delays other traffic on
 // the same peer connection.
 const dumpPageBytes = 1 << 20
+
+// dumpChunkBytes is the size of the responses, which lets the connection reuse its output buffer.
+const dumpChunkBytes = server.FlushSize / 2
 
 // dumpStream is a connection's position in a dump. It buffers one page, whose last record may be
 // larger than a frame.
@@ -44,7 +48,7 @@ func serverDump(c *conn, req wire.DumpRequest) (wire.DumpResponse, error) {
 			return wire.DumpResponse{}, err
 		}
 	}
-	size := min(len(d.unsent), c.s.cfg.MaxFrame, dumpPageBytes)
+	size := min(len(d.unsent), c.s.cfg.MaxFrame, dumpChunkBytes)
 	if err := c.memory.ensure(int64(size)); err != nil {
 		return wire.DumpResponse{}, err
 	}
@@ -66,6 +70,7 @@ func (d *dumpStream) readPage(c *conn) error {
 	if d.unsent, err = shiftPage(d.request.Response.Records, -clock.Skew(r.Now, time.Now().UnixMilli())); err != nil {
 		return err
 	}
+	d.request.Buffer = d.request.Response.Records // the next page is read only after this one has been sent
 	d.encrypted = d.request.Response.Encrypted
 	d.lastPage = !d.request.NextPage()
 	return nil

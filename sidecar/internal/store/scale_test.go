@@ -99,6 +99,106 @@ func TestScan_AllocatesForPageInsteadOfShard(t *testing.T) {
 	}
 }
 
+// A walk yields after a fixed number of entries, so its yields count its work.
+func TestWalk_TakesLinearTime(t *testing.T) {
+	const pageKeys, valueBytes = 2 * yieldInterval, 100
+	keys := keysInShard(30 * pageKeys)
+	for name, walk := range map[string]func(*fixture, command.Header){
+		"scan": func(fx *fixture, h command.Header) {
+			c := &command.Scan{Header: h, Limit: pageKeys}
+			for fx.apply(c); c.Response.Cursor != 0; fx.apply(c) {
+				c.Cursor = c.Response.Cursor
+			}
+		},
+		"dump": func(fx *fixture, h command.Header) {
+			c := &command.Dump{Header: h, PageBytes: pageKeys * valueBytes}
+			for ; c.Shard == 0; c.NextPage() {
+				fx.apply(c)
+			}
+		},
+	} {
+		countYields := func(keyCount int) (yields int) {
+			fx := newFixture(t)
+			for _, key := range keys[:keyCount] {
+				fx.apply(&command.Set{Header: forKey(key), Value: make([]byte, valueBytes)})
+			}
+			walk(fx, command.Header{Yield: func() bool {
+				yields++
+				return true
+			}})
+			return yields
+		}
+		few, many := countYields(len(keys)/10), countYields(len(keys))
+		if few == 0 || float64(many) > 1.25*10*float64(few) {
+			t.Errorf("a %s yielded %d times, and %d times with ten times the keys", name, few, many)
+		}
+	}
+}
+
+// Caches are cleared like this. Relocation must not copy each value just before its turn.
+func TestDelete_InScanOrderAllocatesLittle(t *testing.T) {
+	const keyCount, maxBytesPerKey = 5000, 1600
+	fx := newFixture(t)
+	data := randomBytes(3000)
+	for _, key := range keysInShard(keyCount) {
+		fx.apply(&command.Set{Header: forKey(key), Value: data})
+	}
+	allocated := measureAllocatedBytes(func() {
+		for cursor, isDone := uint64(0), false; !isDone; isDone = cursor == 0 {
+			page := commandtest.Run(fx.apply, &command.Scan{Cursor: cursor, Limit: 1000}).Response
+			for _, key := range page.Keys {
+				fx.apply(&command.Delete{Header: forKey(key)})
+			}
+			cursor = page.Cursor
+		}
+	})
+	fx.assertEmpty()
+	t.Logf("%d bytes per key", allocated/keyCount)
+	if allocated > keyCount*maxBytesPerKey {
+		t.Errorf("the deletion allocated %d bytes per key, want at most %d", allocated/keyCount, maxBytesPerKey)
+	}
+}
+
+func TestDump_ReusesItsBuffer(t *testing.T) {
+	const keyCount, valueBytes = 20_000, 500
+	fx := newFixture(t)
+	for i := range keyCount {
+		fx.apply(&command.Set{Header: forKey(fmt.Sprint(i)), Value: make([]byte, valueBytes)})
+	}
+	allocated := measureAllocatedBytes(func() {
+		c := &command.Dump{PageBytes: 1 << 20}
+		for hasMore := true; hasMore; hasMore = c.NextPage() {
+			c.Buffer = c.Response.Records
+			fx.apply(c)
+		}
+	})
+	if allocated > keyCount*valueBytes/10 {
+		t.Errorf("a dump of %d bytes allocated %d", keyCount*valueBytes, allocated)
+	}
+}
+
+func TestWalk_ReturnsCollidingKeysOnce(t *testing.T) {
+	fx, copied := newFixture(t), newStore()
+	keys := commandtest.CollidingKeys(1000)
+	for _, key := range keys {
+		fx.set(key, "v", 0)
+	}
+	seen := fx.scanAll("", 10, func() {})
+	for _, key := range keys {
+		if seen[key] != 1 {
+			t.Fatalf("a scan returned a key %d times", seen[key])
+		}
+	}
+	records := 0
+	c := &command.Dump{PageBytes: 1000}
+	for hasMore := true; hasMore; hasMore = c.NextPage() {
+		records += copyPage(t, fx.store, copied, c)
+	}
+	if want := len(keys) + command.Shards; records != want || copied.Size() != fx.store.Size() {
+		t.Errorf("a dump has %d records, want %d", records, want)
+	}
+}
+
 func TestListKeyspaces_NamesLargeBucketsAmongMany(t *testing.T) {
 	const limit = 32
 	// With the first count, most shards have fewer buckets than the limit.

@@ -20,12 +20,14 @@ import (
 // nobody is a UID that owns no files.
 const nobody = 65534
 
-// mountSmallDisk mounts a 2 MiB tmpfs for the duration of the test.
-func mountSmallDisk(t *testing.T) string {
+const smallDiskBytes = 2 << 20
+
+// mountDisk mounts a tmpfs for the duration of the test.
+func mountDisk(t *testing.T, bytes int) string {
 	t.Helper()
 	check.RequireRoot(t, "mount file systems")
 	dir := t.TempDir()
-	err := syscall.Mount("tmpfs", dir, "tmpfs", 0, "size=2m")
+	err := syscall.Mount("tmpfs", dir, "tmpfs", 0, fmt.Sprint("size=", bytes))
 	if errors.Is(err, syscall.EPERM) {
 		check.SkipUnlessCI(t, "mounting a tmpfs is not permitted")
 	}
@@ -40,7 +42,9 @@ const unlimitedMemory = "memory.limit = 0\n"
 // fillDisk creates a file that uses all remaining space.
 func fillDisk(t testing.TB, disk, name string) {
 	t.Helper()
-	err := os.WriteFile(filepath.Join(disk, name), make([]byte, 3<<20), 0o600)
+	var volume syscall.Statfs_t
+	harness.Must(t, syscall.Statfs(disk, &volume))
+	err := os.WriteFile(filepath.Join(disk, name), make([]byte, (volume.Blocks+1)*uint64(volume.Bsize)), 0o600)
 	if !errors.Is(err, syscall.ENOSPC) {
 		t.Fatalf("the disk is not full: %v", err)
 	}
@@ -54,9 +58,14 @@ type smallDiskDaemon struct {
 
 func newDaemonOnSmallDisks(t *testing.T, settings string) *smallDiskDaemon {
 	t.Helper()
+	return newDaemonOnDisks(t, smallDiskBytes, settings)
+}
+
+func newDaemonOnDisks(t *testing.T, diskBytes int, settings string) *smallDiskDaemon {
+	t.Helper()
 	d := &smallDiskDaemon{daemon: newDaemon(t, "", settings)}
 	for _, store := range d.Stores() {
-		disk := mountSmallDisk(t)
+		disk := mountDisk(t, diskBytes)
 		t.Cleanup(store.Kill) // before the disk is unmounted
 		store.Env = append(store.Env, "COATCHECK_DATA="+filepath.Join(disk, "data"))
 		d.disks = append(d.disks, disk)
@@ -357,12 +366,12 @@ func TestDataDir_RejectsUnusableDirectory(t *testing.T) {
 		want  []string
 	}{
 		"full": {func(t *testing.T) string {
-			disk := mountSmallDisk(t)
+			disk := mountDisk(t, smallDiskBytes)
 			fillDisk(t, disk, "ballast")
 			return disk
 		}, 0, []string{"no space left on device"}},
 		"read-only": {func(t *testing.T) string {
-			disk := mountSmallDisk(t)
+			disk := mountDisk(t, smallDiskBytes)
 			harness.Must(t, syscall.Mount("tmpfs", disk, "tmpfs",
 				syscall.MS_REMOUNT|syscall.MS_RDONLY, ""))
 			return disk

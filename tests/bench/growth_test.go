@@ -4,8 +4,10 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
+	"maps"
 	"os/exec"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -16,15 +18,19 @@ import (
 	"github.com/coatcheck/coatcheck/tools/dev/check"
 )
 
-const growthValueBytes = 100
+const (
+	growthValueBytes   = 100
+	growthSessionBytes = 200
+	growthRounds       = 3
+)
 
 // largeStore is a server without a memory limit that the measurements could reach.
 type largeStore struct {
 	name      string
 	resp      string // socket path
 	phpSocket string
-	readRSS   func() int64
-	backUp    func()
+	process   func() *harness.Process
+	backUp    func() (clientCPU time.Duration)
 	stop      func()
 	start     func() // returns when the server has loaded its data
 }
@@ -33,10 +39,13 @@ func startLargeDaemon(t *testing.T) largeStore {
 	d := harness.StartDaemon(t, journalSetting+"resp = 'unix:DIR/resp'\nmemory.limit = '64GiB'\n")
 	t.Cleanup(d.Kill)
 	return largeStore{
-		name: coatcheck, resp: d.Path("resp"), phpSocket: d.Socket(), readRSS: d.RSS, start: d.Start,
-		stop: func() { d.Stop() },
-		backUp: func() {
-			harness.Must(t, runProgram(harness.Binary, "backup", d.Path("backup.tar"), "--socket", d.Socket()))
+		name: coatcheck, resp: d.Path("resp"), phpSocket: d.Socket(), start: d.Start,
+		process: func() *harness.Process { return d.Process },
+		stop:    func() { d.Stop() },
+		backUp: func() time.Duration {
+			clientCPU, err := runProgram(harness.Binary, "backup", d.Path("backup.tar"), "--socket", d.Socket())
+			harness.Must(t, err)
+			return clientCPU
 		},
 	}
 }
@@ -59,23 +68,36 @@ func startLargeRedis(t *testing.T) largeStore {
 	start()
 	return largeStore{
 		name: "redis", resp: socket, phpSocket: socket, start: start,
-		readRSS: func() int64 { return server.ReadMemoryStat(t, "VmRSS") },
+		process: func() *harness.Process { return server },
 		stop:    func() { server.Stop() },
-		backUp:  func() { requireOK(t, harness.DialRedis(t, socket).Do("SAVE")) },
+		backUp: func() time.Duration {
+			requireOK(t, harness.DialRedis(t, socket).Do("SAVE"))
+			return 0
+		},
 	}
 }
 
-// runGrowthSuite measures each size in a comma-separated list once, on new servers.
+// figures holds the results of one round, by name.
+type figures map[string]float64
+
+// growthWorkload loads entries into a new server, and measures it.
+type growthWorkload struct {
+	name    string
+	measure func(t *testing.T, s largeStore, entries int) figures
+}
+
+var growthWorkloads = []growthWorkload{
+	{name: "small keys", measure: measureSmallKeys},
+	newPHPWorkload("tagged entries", "tags", growthValueBytes),
+	newPHPWorkload("one-value buckets", "buckets", growthValueBytes),
+	newPHPWorkload("sessions", "sessions", growthSessionBytes),
+}
+
+// runGrowthSuite measures each size in a comma-separated list.
 func runGrowthSuite(t *testing.T, sizes string) {
 	selection, err := regexp.Compile(*only)
 	harness.Must(t, err)
-	for _, workload := range []struct {
-		name    string
-		measure func(*testing.T, largeStore, int) string
-	}{
-		{name: "small keys", measure: measureSmallKeys},
-		{name: "tagged entries", measure: measureTaggedEntries},
-	} {
+	for _, workload := range growthWorkloads {
 		if !selection.MatchString(workload.name) {
 			continue
 		}
@@ -84,39 +106,68 @@ func runGrowthSuite(t *testing.T, sizes string) {
 			if err != nil || entries <= 0 {
 				t.Fatalf("-growth: %q is not a positive number", size)
 			}
-			for _, startStore := range []func(*testing.T) largeStore{startLargeDaemon, startLargeRedis} {
-				t.Run(workload.name, func(t *testing.T) { // frees the memory before the next server starts
-					s := startStore(t)
-					fmt.Printf("%d %s, %s: %s\n", entries, workload.name, s.name, workload.measure(t, s, entries))
-				})
-			}
+			workload.compare(t, entries)
 		}
 	}
 }
 
-func measureSmallKeys(t *testing.T, s largeStore, entries int) string {
-	memory := measureMemory(s, entries, func() { loadSmallKeys(t, s, entries) })
-	backup := measureDuration(s.backUp)
+// compare prints the medians of interleaved rounds.
+func (w growthWorkload) compare(t *testing.T, entries int) {
+	results := make(map[string][]figures) // by store
+	for range growthRounds {
+		for _, startStore := range []func(*testing.T) largeStore{startLargeDaemon, startLargeRedis} {
+			isMeasured := t.Run(w.name, func(t *testing.T) { // frees the memory before the next server starts
+				s := startStore(t)
+				results[s.name] = append(results[s.name], w.measure(t, s, entries))
+			})
+			if !isMeasured {
+				t.FailNow()
+			}
+		}
+	}
+	fmt.Printf("%d %s: coatcheck (Redis)\n", entries, w.name)
+	for _, name := range slices.Sorted(maps.Keys(results[coatcheck][0])) {
+		fmt.Printf("  %-26s %.2f (%.2f)\n", name, medianOf(results[coatcheck], name), medianOf(results["redis"], name))
+	}
+}
+
+func medianOf(rounds []figures, name string) float64 {
+	var values []float64
+	for _, round := range rounds {
+		values = append(values, round[name])
+	}
+	return quantile(values, 0.5)
+}
+
+func measureSmallKeys(t *testing.T, s largeStore, entries int) figures {
+	f := measureLoad(t, s, entries, func() { loadSmallKeys(t, s, entries) })
+	var clientCPU time.Duration
+	f.addTimes(t, s, "backup", func() { clientCPU = s.backUp() })
+	f["backup, CPU s of its client"] = clientCPU.Seconds()
 	s.stop()
-	restart := measureDuration(s.start)
-	scan := measureDuration(func() { scanKeys(t, s, entries) }) // also proves that the restart lost nothing
-	return fmt.Sprintf("%s, restart %v, scan %v, backup %v", memory, restart, scan, backup)
+	f["restart, s"] = measureSeconds(s.start)
+	f.addTimes(t, s, "scan", func() { scanKeys(t, s, entries) }) // also proves that the restart lost nothing
+	return f
 }
 
-func measureTaggedEntries(t *testing.T, s largeStore, entries int) string {
-	return measureMemory(s, entries, func() { loadTaggedEntries(t, s, entries) })
+func measureLoad(t *testing.T, s largeStore, entries int, load func()) figures {
+	before := s.process().ReadMemoryStat(t, "VmRSS")
+	f := figures{"load, s": measureSeconds(load)}
+	f["resident bytes per entry"] = float64(s.process().ReadMemoryStat(t, "VmRSS")-before) / float64(entries)
+	return f
 }
 
-func measureMemory(s largeStore, entries int, load func()) string {
-	before := s.readRSS()
-	elapsed := measureDuration(load)
-	return fmt.Sprintf("load %v, %d bytes per entry", elapsed, (s.readRSS()-before)/int64(entries))
+// addTimes records how long an action takes, and the CPU time that the server uses meanwhile.
+func (f figures) addTimes(t *testing.T, s largeStore, name string, action func()) {
+	before := harness.ReadCPUTime(t, s.process().PID())
+	f[name+", s"] = measureSeconds(action)
+	f[name+", CPU s"] = (harness.ReadCPUTime(t, s.process().PID()) - before).Seconds()
 }
 
-func measureDuration(action func()) time.Duration {
+func measureSeconds(action func()) float64 {
 	start := time.Now()
 	action()
-	return time.Since(start).Round(time.Millisecond)
+	return time.Since(start).Seconds()
 }
 
 func loadSmallKeys(t *testing.T, s largeStore, entries int) {
@@ -133,15 +184,22 @@ func loadSmallKeys(t *testing.T, s largeStore, entries int) {
 	}
 }
 
-// loadTaggedEntries uses several processes, because the drivers cannot pipeline writes across tags.
-func loadTaggedEntries(t *testing.T, s largeStore, entries int) {
+// newPHPWorkload returns a workload of growth.php.
+func newPHPWorkload(name, kind string, valueBytes int) growthWorkload {
+	return growthWorkload{name: name, measure: func(t *testing.T, s largeStore, entries int) figures {
+		return measureLoad(t, s, entries, func() { loadFromPHP(t, s, kind, entries, valueBytes) })
+	}}
+}
+
+// loadFromPHP uses several processes, because the drivers cannot pipeline writes across tags.
+func loadFromPHP(t *testing.T, s largeStore, kind string, entries, valueBytes int) {
 	var loaders sync.WaitGroup
 	errs := make([]error, workers)
 	for n := range workers {
 		loaders.Go(func() {
-			errs[n] = runProgram("php", "-d", "extension="+harness.Extension, "-d", "coatcheck.socket="+s.phpSocket,
-				"-d", "opcache.enable_cli=1", "growth.php", s.name, s.phpSocket,
-				strconv.Itoa(entries*n/workers), strconv.Itoa(entries*(n+1)/workers), strconv.Itoa(growthValueBytes))
+			_, errs[n] = runProgram("php", "-d", "extension="+harness.Extension, "-d", "coatcheck.socket="+s.phpSocket,
+				"-d", "opcache.enable_cli=1", "growth.php", kind, s.name, s.phpSocket,
+				strconv.Itoa(entries*n/workers), strconv.Itoa(entries*(n+1)/workers), strconv.Itoa(valueBytes))
 		})
 	}
 	loaders.Wait()
@@ -174,9 +232,11 @@ func requireOK(t *testing.T, reply harness.Reply) {
 	}
 }
 
-func runProgram(name string, args ...string) error {
-	if output, err := exec.Command(name, args...).CombinedOutput(); err != nil {
-		return fmt.Errorf("run %s: %w: %s", name, err, output)
+// runProgram returns the CPU time that a program has used.
+func runProgram(name string, args ...string) (time.Duration, error) {
+	cmd := exec.Command(name, args...)
+	if output, err := cmd.CombinedOutput(); err != nil {
+		return 0, fmt.Errorf("run %s: %w: %s", name, err, output)
 	}
-	return nil
+	return cmd.ProcessState.UserTime() + cmd.ProcessState.SystemTime(), nil
 }

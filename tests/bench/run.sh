@@ -10,8 +10,8 @@
 #   run.sh -suite near-cache  reads from shared memory, standalone and on an agent
 #   run.sh -suite memory    memory usage of a million sessions (-sessions); needs 4 GB
 #   run.sh -suite memory -growth 1000000,5000000
-#                           memory, restart, scan and backup of caches with that many entries;
-#                           -only small skips Laravel's tagged entries, which load slowly
+#                           memory, restart, scan and backup of stores with that many entries, as
+#                           medians of three; -only small skips the kinds that load slowly
 set -euo pipefail
 cd "$(dirname "$0")"
 

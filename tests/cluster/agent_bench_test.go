@@ -6,7 +6,6 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -156,7 +155,7 @@ func measureIdleCost(b *testing.B, title string, period time.Duration, roles map
 	before := make(map[*node]time.Duration)
 	for _, nodes := range roles {
 		for _, n := range nodes {
-			before[n] = readCPUTime(b, n.PID())
+			before[n] = harness.ReadCPUTime(b, n.PID())
 		}
 	}
 	time.Sleep(period) // the measurement itself
@@ -164,23 +163,9 @@ func measureIdleCost(b *testing.B, title string, period time.Duration, roles map
 		var cpu time.Duration
 		var rss int64
 		for _, n := range nodes {
-			cpu = max(cpu, readCPUTime(b, n.PID())-before[n])
+			cpu = max(cpu, harness.ReadCPUTime(b, n.PID())-before[n])
 			rss = max(rss, n.RSS())
 		}
 		fmt.Printf("%s: %s: %.2f %% of a core, %.1f MiB\n", title, role, 100*cpu.Seconds()/period.Seconds(), float64(rss)/(1<<20))
 	}
-}
-
-// readCPUTime returns the user and system time of the processes, in steps of 10 ms.
-func readCPUTime(b *testing.B, pids ...int) (total time.Duration) {
-	for _, pid := range pids {
-		stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
-		harness.Must(b, err)
-		for _, field := range strings.Fields(string(stat))[13:15] {
-			ticks, err := strconv.Atoi(field)
-			harness.Must(b, err)
-			total += time.Duration(ticks) * 10 * time.Millisecond
-		}
-	}
-	return total
 }

@@ -221,11 +221,11 @@ func compareTargets(b *testing.B, targets []benchTarget, workers []worker) {
 	}, len(targets))
 	for b.Loop() {
 		for i, t := range targets {
-			cpuBefore := readCPUTime(b, t.pids...)
+			cpuBefore := harness.ReadCPUTime(b, t.pids...)
 			start := time.Now()
 			latencies := t.run(b, workers, duration)
 			results[i].elapsed += time.Since(start)
-			results[i].cpu += readCPUTime(b, t.pids...) - cpuBefore
+			results[i].cpu += harness.ReadCPUTime(b, t.pids...) - cpuBefore
 			results[i].latencies = append(results[i].latencies, latencies...)
 		}
 	}

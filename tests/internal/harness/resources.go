@@ -5,7 +5,10 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"strconv"
+	"strings"
 	"testing"
+	"time"
 )
 
 // MemoryCgroup creates a cgroup with a memory limit in bytes, and returns the command prefix that
@@ -44,4 +47,19 @@ func createCgroup(t testing.TB, limit cgroupLimit) []string {
 	t.Cleanup(func() { Must(t, os.Remove(dir)) })
 	Must(t, os.WriteFile(filepath.Join(dir, limitFile), fmt.Append(nil, limit.value), 0o644))
 	return []string{"sh", "-c", `echo $$ >"$0/cgroup.procs" && exec "$@"`, dir}
+}
+
+// ReadCPUTime returns the user and system time of the processes, in steps of 10 ms.
+func ReadCPUTime(t testing.TB, pids ...int) (total time.Duration) {
+	t.Helper()
+	for _, pid := range pids {
+		stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
+		Must(t, err)
+		for _, field := range strings.Fields(string(stat))[13:15] {
+			ticks, err := strconv.Atoi(field)
+			Must(t, err)
+			total += time.Duration(ticks) * 10 * time.Millisecond
+		}
+	}
+	return total
 }

@@ -74,11 +74,31 @@ func (e *evictor) findOldValue(t *tenant, unusedAfter int64) valueCandidate {
 }
 
 // sampleValues is like findOldValue, for one sample of the given size.
+func (e *evictor) sampleValues(t *tenant, size uint64, unusedAfter int64) (oldest valueCandidate) {
+	var buffer [minSampledValues]valueCandidate
+	sample := e.drawValues(buffer[:0], t, size)
+	// Each header is a cache miss, which a mutex would keep from overlapping with the next.
+	for _, candidate := range sample {
+		candidate.value.Prefetch()
+	}
+	for _, candidate := range sample {
+		candidate.shard.mu.Lock()
+		candidate.recency = candidate.value.recency()
+		candidate.shard.mu.Unlock()
+		isEligible := candidate.recency.lastUse <= unusedAfter
+		if isEligible && (oldest.shard == nil || candidate.recency.isBefore(oldest.recency)) {
+			oldest = candidate
+		}
+	}
+	return oldest
+}
+
+// drawValues appends up to size of the tenant's values to sample, without their recency.
 //
 // Every value that may be evicted is equally likely to be drawn. Applications decide which values
 // share a bucket or a shard, and those tend to be of the same age, so the sample is stratified: the
 // values are ranked by shard and bucket, and one is drawn from each equal range of ranks.
-func (e *evictor) sampleValues(t *tenant, size uint64, unusedAfter int64) (oldest valueCandidate) {
+func (e *evictor) drawValues(sample []valueCandidate, t *tenant, size uint64) []valueCandidate {
 	var firstRanks [command.Shards + 1]uint64
 	var total uint64
 	for i := range command.Shards {
@@ -96,12 +116,11 @@ func (e *evictor) sampleValues(t *tenant, size uint64, unusedAfter int64) (oldes
 			shardNumber++
 		}
 		candidate := t.shards[shardNumber].findEvictable(int(rank - firstRanks[shardNumber]))
-		isEligible := candidate.shard != nil && candidate.recency.lastUse <= unusedAfter
-		if isEligible && (oldest.shard == nil || candidate.recency.isBefore(oldest.recency)) {
-			oldest = candidate
+		if candidate.shard != nil {
+			sample = append(sample, candidate)
 		}
 	}
-	return oldest
+	return sample
 }
 
 // findEvictable returns the shard's evictable value of the given rank. If concurrent commands have
@@ -115,8 +134,7 @@ func (sh *shard) findEvictable(rank int) valueCandidate {
 	}
 	index, offset := sh.bucketWeights.locate(min(rank, count-1))
 	b := sh.bucketList[index]
-	v := b.evictable[offset]
-	return valueCandidate{shard: sh, bucket: b, value: v, recency: v.recency()}
+	return valueCandidate{shard: sh, bucket: b, value: b.evictable[offset]}
 }
 
 // evictValue removes a candidate and returns the bytes freed, or 0 if a concurrent command has used,

@@ -23,6 +23,7 @@ package layout
 
 import (
 	"math"
+	"sync/atomic"
 	"unsafe"
 )
 
@@ -91,6 +92,11 @@ func NewBoxed[B any](key []byte, contents B) Handle[B] {
 
 // IsNil reports whether v is the zero Handle.
 func (v Handle[B]) IsNil() bool { return v.header == nil }
+
+// Prefetch begins to load the header into the processor's cache. It needs no lock.
+func (v Handle[B]) Prefetch() {
+	atomic.LoadUint32(&v.keyLen) // the compiler would remove a plain load
+}
 
 // Key returns the key, without copying it.
 func (v Handle[B]) Key() string {

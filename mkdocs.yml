@@ -104,6 +104,7 @@ nav:
       - Sessions: decisions/sessions.md
       - Locks: decisions/locks.md
       - Memory: decisions/memory.md
+      - The store: decisions/store.md
       - Time: decisions/time.md
       - Journal: decisions/journal.md
       - Replication: decisions/replication.md

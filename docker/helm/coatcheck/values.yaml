@@ -45,6 +45,7 @@ server:
       memory: 2Gi
   # Kubernetes does not allow changing these on an existing StatefulSet.
   storage:
+    # Allow at least four times memory.limit.
     size: 4Gi
     # Empty selects the default class.
     className: ""

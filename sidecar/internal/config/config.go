@@ -208,7 +208,7 @@ type Journal struct {
 
 	// SnapshotAfter is the journal size that triggers compaction into a snapshot. If the previous
 	// snapshot is larger, its size is the threshold instead. Higher values mean fewer snapshots and
-	// slower startup. Reserve disk space for three times the data set plus this value.
+	// slower startup. Reserve disk space for three times the size of a snapshot plus this value.
 	SnapshotAfter Size `key:"snapshot_after" default:"64MiB" min:"64KiB" max:"1048576MiB"`
 
 	// KeyFile enables encryption at rest (AES-256-GCM). The file contains one key of 64 hexadecimal

@@ -14,6 +14,9 @@
 // unlock the shard periodically (see [command.Header.Yield]). Record and snapshot callbacks run
 // with the shard locked and must not call back into the store.
 //
+// A shard keeps its entries in the indexes and heaps of package container, and its values in the form
+// that package layout defines. docs/decisions/store.md gives the reasons.
+//
 // # Revisions
 //
 // Fencing tokens and value versions come from a strictly increasing 63-bit revision counter per

@@ -286,7 +286,8 @@ func moveValue(c *command.Rename, from, to *shard) command.Result {
 	}
 	// A longer key needs room. As in Redis, a full class of unevictable values does not prevent a rename.
 	renamed := v.copyAs(c.NewKey)
-	need := to.deductReplaced(demand{class: command.EvictableValues, bytes: renamed.cost() - v.cost()}, c.Keyspace, old)
+	keyGrowth := chargeOf(c.Keyspace, renamed) - chargeOf(c.Keyspace, v)
+	need := to.deductReplaced(demand{class: command.EvictableValues, bytes: keyGrowth}, c.Keyspace, old)
 	if !to.fits(need) {
 		return to.outOfMemory(need)
 	}

@@ -120,9 +120,6 @@ func (sh *shard) updateBucket(b *bucket, change func()) {
 	sh.bucketDeadlines.schedule(b, b.nextToExpire().deadlineOr(0))
 }
 
-// costOf returns the memory that is charged for one of the bucket's values.
-func (b *bucket) costOf(v value) int64 { return v.cost() + nameCost(b.name) }
-
 // heapOf returns the heap in which a value belongs, or nil.
 func (sh *shard) heapOf(b *bucket, v value) *valueHeap {
 	switch {
@@ -151,7 +148,7 @@ func (sh *shard) untrackValue(b *bucket, v value) {
 }
 
 func (sh *shard) addToTotals(b *bucket, v value, times int) {
-	cost := int64(times) * b.costOf(v)
+	cost := int64(times) * chargeOf(b.name, v)
 	b.bytes += cost
 	if sh.classOf(v) == command.UnevictableValues {
 		b.unevictableBytes += cost

@@ -139,7 +139,7 @@ func (sh *shard) assertEvictionIndexes(t testing.TB) {
 			if v.ExpiresAt != 0 {
 				withTTL++
 			}
-			bytes[sh.classOf(v)] += b.costOf(v)
+			bytes[sh.classOf(v)] += chargeOf(b.name, v)
 			overheadClass = max(overheadClass, sh.classOf(v))
 		}
 		if inHeaps != len(b.evictable)+len(b.expiring) || withTTL != b.ttlCount {

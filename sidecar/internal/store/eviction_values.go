@@ -148,7 +148,7 @@ func (sh *shard) evictValue(victim valueCandidate, requester *command.Header) (f
 	if !isUnchanged || !sh.store.mayEvict(sh.number, requester) {
 		return 0
 	}
-	freed = b.costOf(v)
+	freed = chargeOf(b.name, v)
 	sh.deleteValue(b, v, requester.Now)
 	return freed
 }

@@ -23,7 +23,7 @@ func (fx *fixture) auditMemory() (reported, summed int64) {
 			before := values
 			values += bucketCost(b.name.Bucket)
 			for v := range b.values.All() {
-				values += b.costOf(v)
+				values += chargeOf(b.name, v)
 			}
 			if values-before != b.bytes {
 				fx.t.Fatalf("bucket %v: computed %d bytes, charged %d", b.name, values-before, b.bytes)

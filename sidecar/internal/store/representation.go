@@ -4,6 +4,7 @@ import (
 	"math/bits"
 	"slices"
 
+	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 	"github.com/coatcheck/coatcheck/sidecar/internal/store/layout"
 )
 
@@ -131,12 +132,15 @@ func (v value) cost() int64 {
 	return stringCost(keyLen, len(v.Data()), 0)
 }
 
-// appendCost returns by how much an append of n bytes raises the cost of a string.
-func (v value) appendCost(n int) int64 {
-	if b := v.Box(); b != nil {
-		return tailCost(len(b.tail)+n) - tailCost(len(b.tail))
+// appendCost returns by how much an append of n bytes raises the charge for a string.
+func (v value) appendCost(k command.Keyspace, n int) int64 {
+	keyLen := len(v.Key())
+	b := v.Box()
+	if b == nil {
+		return stringCost(keyLen, len(v.Data())+n, 0) - v.cost()
 	}
-	return stringCost(len(v.Key()), len(v.Data())+n, 0) - v.cost()
+	chargeForTail := func(length int) int64 { return tailCost(length) + tailRecordsCost(k, keyLen, length) }
+	return chargeForTail(len(b.tail)+n) - chargeForTail(len(b.tail))
 }
 
 // stringCost returns the cost of newString's result.

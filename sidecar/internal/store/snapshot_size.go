@@ -17,6 +17,18 @@ func nameCost(k command.Keyspace) int64 { return nameLen(k) - freeNameBytes(k) }
 
 func freeNameBytes(k command.Keyspace) int64 { return min(nameLen(k), maxFreeNameLen) }
 
+// chargeOf returns what a value is charged: its memory, and what its records repeat beyond that.
+func chargeOf(k command.Keyspace, v value) int64 {
+	_, tail, _ := v.parts()
+	return v.cost() + nameCost(k) + tailRecordsCost(k, len(v.Key()), len(tail))
+}
+
+// tailRecordsCost is charged for the further records that a string's tail takes in a snapshot.
+func tailRecordsCost(k command.Keyspace, keyLen, tailLen int) int64 {
+	records := (tailLen + recordChunkSize - 1) / recordChunkSize
+	return int64(records) * (recordOverhead + nameLen(k) + int64(keyLen))
+}
+
 func (sh *shard) addFreeNameBytes(delta int64) {
 	sh.freeNameBytes += delta
 	sh.store.freeNameBytes.Add(delta)
@@ -68,7 +80,7 @@ func (sh *shard) measureExpired(now int64) (size int64) {
 		}
 		for v := range b.values.All() {
 			if v.expired(now) {
-				size += b.costOf(v) + freeNameBytes(b.name)
+				size += chargeOf(b.name, v) + freeNameBytes(b.name)
 			}
 		}
 	}

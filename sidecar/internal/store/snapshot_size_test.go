@@ -16,6 +16,11 @@ func TestEstimateSnapshotSize_CoversSmallEntriesWithLongNames(t *testing.T) {
 		"values": func(fx *fixture, key string) {
 			fx.apply(&command.Set{Header: forKey(key), Value: []byte("vv"), Expiry: command.Expiry{TTLMillis: ttl}, Evictable: true})
 		},
+		"appended strings": func(fx *fixture, key string) {
+			key = strings.Repeat(key, 20)
+			fx.apply(&command.Set{Header: forKey(key), Value: make([]byte, 2*maxPackedLen)}) // compressed
+			fx.apply(&command.Append{Header: forKey(key), Value: []byte("v"), MaxLength: 1 << 20})
+		},
 		"hashes": func(fx *fixture, key string) {
 			fx.apply(&command.HashSet{Header: forKey(key), Pairs: [][]byte{[]byte("f"), []byte("v")}})
 		},

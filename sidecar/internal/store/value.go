@@ -72,7 +72,7 @@ type stringWrite struct {
 func (sh *shard) deductReplaced(d demand, keyspace command.Keyspace, old value) demand {
 	// A value that ceases to be evictable counts in full toward the limit of its new class.
 	if !old.IsNil() && (sh.classOf(old) == d.class || !d.class.IsUnevictable()) {
-		d.bytes = max(0, d.bytes-old.cost()-nameCost(keyspace))
+		d.bytes = max(0, d.bytes-chargeOf(keyspace, old))
 	}
 	return d
 }
@@ -417,7 +417,7 @@ func (sh *shard) append(v value, c *command.Append) command.Result {
 		sh.watches.invalidate(&c.Header) // Redis counts this as a write
 		return command.Result{}
 	}
-	need := demand{class: sh.classOf(v), bytes: v.appendCost(len(c.Value))}
+	need := demand{class: sh.classOf(v), bytes: v.appendCost(c.Keyspace, len(c.Value))}
 	if !sh.fits(need) {
 		return sh.outOfMemory(need)
 	}

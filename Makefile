@@ -59,6 +59,7 @@ docs: ## Build the documentation site in bin/site
 bench: ## Benchmark against phpredis, Redis, memcached and files (55 minutes)
 	tools/dev/install.sh build run bench
 	$(MAKE) build ext
+	tests/bench/run.sh -suite pages
 	tests/bench/run.sh
 	tests/bench/run.sh -suite values
 	tests/bench/run.sh -suite near-cache

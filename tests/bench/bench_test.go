@@ -21,7 +21,7 @@ import (
 )
 
 var (
-	suite         = flag.String("suite", "", "suite to run: sessions, values, near-cache or memory")
+	suite         = flag.String("suite", "", "suite to run: pages, sessions, values, near-cache or memory")
 	only          = flag.String("only", "", "run only the benchmarks whose name matches `regexp`")
 	roundDuration = flag.Duration("duration", 2*time.Second, "measurement time per backend and round")
 	rounds        = flag.Int("rounds", 7, "number of rounds")
@@ -41,6 +41,8 @@ func TestBench(t *testing.T) {
 	switch *suite {
 	case "":
 		t.Skip("use tests/bench/run.sh to run the benchmarks")
+	case "pages":
+		runPageSuite(t)
 	case "sessions":
 		startEnvironment(t).runSessionSuite()
 	case "values":
@@ -54,7 +56,7 @@ func TestBench(t *testing.T) {
 		}
 		startEnvironment(t).runMemorySuite()
 	default:
-		t.Fatalf("unknown suite %q (available: sessions, values, near-cache, memory)", *suite)
+		t.Fatalf("unknown suite %q (available: pages, sessions, values, near-cache, memory)", *suite)
 	}
 }
 
@@ -166,7 +168,6 @@ log_level = 'warn'
 		harness.Must(t, os.Chmod(path, 0o777))
 	}
 	harness.Must(t, os.CopyFS(e.docroot, os.DirFS("www")))
-	harness.Must(t, os.CopyFS(e.docroot+"/composer", os.DirFS(harness.Root+"/composer")))
 	placeholders := strings.NewReplacer("COATCHECK", e.daemon.Socket(), "REDIS", e.redis,
 		"AOF", e.redisAOF, "TMPFS", tmpfs, "MEMCACHED", e.memcached, "EXTENSION", harness.Extension)
 	for _, b := range backends {

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"maps"
 	"os/exec"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -95,10 +94,8 @@ var growthWorkloads = []growthWorkload{
 
 // runGrowthSuite measures each size in a comma-separated list.
 func runGrowthSuite(t *testing.T, sizes string) {
-	selection, err := regexp.Compile(*only)
-	harness.Must(t, err)
 	for _, workload := range growthWorkloads {
-		if !selection.MatchString(workload.name) {
+		if !isSelected(t, workload.name) {
 			continue
 		}
 		for size := range strings.SplitSeq(sizes, ",") {

@@ -41,26 +41,44 @@ type benchmark struct {
 
 const maxWarmUp = 300 * time.Millisecond
 
-// runBenchmark warms up the backends, measures them in interleaved rounds and prints the results.
+// isSelected reports whether -only matches a benchmark's name.
+func isSelected(t *testing.T, name string) bool {
+	selected, err := regexp.MatchString(*only, name)
+	harness.Must(t, err)
+	return selected
+}
+
 func (e *environment) runBenchmark(bench benchmark, backends []backend) {
-	selected, err := regexp.MatchString(*only, bench.name)
-	harness.Must(e.t, err)
-	if !selected {
-		return
+	if isSelected(e.t, bench.name) {
+		compareBackends(e.t, bench, backends)
 	}
+}
+
+// compareBackends warms up the backends, measures them in interleaved rounds and prints the results. It
+// returns the samples by backend.
+func compareBackends(t *testing.T, bench benchmark, backends []backend) map[string][]sample {
 	for _, b := range backends {
 		_, err := bench.measure(b, min(*roundDuration, maxWarmUp))
-		harness.Must(e.t, err)
+		harness.Must(t, err)
 	}
 	samples := make(map[string][]sample)
 	for range *rounds {
 		for _, b := range backends {
 			s, err := bench.measure(b, *roundDuration)
-			harness.Must(e.t, err)
+			harness.Must(t, err)
 			samples[b.name] = append(samples[b.name], s)
 		}
 	}
-	harness.Must(e.t, printReport(bench, backends, samples))
+	harness.Must(t, printReport(bench, backends, samples))
+	return samples
+}
+
+func medianValue(samples []sample) float64 {
+	var values []float64
+	for _, s := range samples {
+		values = append(values, s.value)
+	}
+	return quantile(values, 0.5)
 }
 
 func printReport(bench benchmark, backends []backend, samples map[string][]sample) error {
@@ -69,13 +87,11 @@ func printReport(bench benchmark, backends []backend, samples map[string][]sampl
 	fmt.Fprintf(w, "\t%s\tratio to %s\tp50 ms\tp99 ms\tdone\tfailed\tlost\t\n", bench.metric, bench.baseline)
 	for _, b := range backends {
 		var total sample
-		var values []float64
 		for _, s := range samples[b.name] {
 			total.add(s)
-			values = append(values, s.value)
 		}
 		fmt.Fprintf(w, "%s\t%.1f\t%.2f\t%.3f\t%.3f\t%d\t%d\t%d\t\n",
-			b.name, quantile(values, 0.5), pairedRatio(samples[b.name], samples[bench.baseline]),
+			b.name, medianValue(samples[b.name]), pairedRatio(samples[b.name], samples[bench.baseline]),
 			quantile(total.latencies, 0.5).Seconds()*1e3, quantile(total.latencies, 0.99).Seconds()*1e3,
 			total.done, total.failed, total.lost)
 	}

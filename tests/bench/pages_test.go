@@ -1,0 +1,224 @@
+package bench
+
+import (
+	"errors"
+	"fmt"
+	"net/http"
+	"os"
+	"os/exec"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/coatcheck/coatcheck/tests/internal/harness"
+	"github.com/coatcheck/coatcheck/tools/dev/check"
+)
+
+// page is one row of the table. Its application is a directory in sites/.
+type page struct {
+	name        string
+	application string
+	path        string
+	env         []string // for the deployment and the workers
+	locksRedis  bool     // turns on phpredis's session lock, which Predis lacks
+}
+
+var encryptSessions = []string{"BENCH_ENCRYPT=1"}
+
+var pages = []page{
+	{name: "Only a session write; only coatcheck locks", application: "plain"},
+	{name: "The same, with phpredis's lock", application: "plain", locksRedis: true},
+	{name: "Laravel, a session write", application: "laravel", path: "?kib=4"},
+	{name: "Laravel, also a rate limiter and 30 cache reads", application: "laravel", path: "limited?kib=4&reads=30"},
+	{name: "Laravel, an encrypted session", application: "laravel", path: "?kib=4", env: encryptSessions},
+	{name: "Laravel, a session of 100 KiB", application: "laravel", path: "?kib=100"},
+	{name: "Laravel, 100 KiB and encrypted", application: "laravel", path: "?kib=100", env: encryptSessions},
+	{name: "Symfony, a session write and 10 cache reads; only coatcheck locks", application: "symfony", path: "?reads=10"},
+}
+
+// deployCommands are what each framework's deployment guide runs after Composer.
+var deployCommands = map[string][]string{
+	"laravel": {"artisan config:cache", "artisan route:cache"},
+	"symfony": {"bin/console cache:warmup"},
+}
+
+// productionIni is as the frameworks' guides advise. Debian's phpredis depends on igbinary, which
+// Symfony's cache then uses, so all pools have it.
+var productionIni = []string{
+	"zend_extension = opcache.so", "opcache.validate_timestamps = 0", "opcache.file_update_protection = 0",
+	"extension = ctype", "extension = mbstring", "extension = tokenizer", "extension = igbinary",
+	"session.gc_probability = 0", "display_errors = 0", "log_errors = 1",
+}
+
+// storeClient is one column of the table.
+type storeClient struct {
+	name       string
+	kind       string // BENCH_CLIENT
+	address    string // BENCH_ADDRESS
+	ini        []string
+	sessionIni []string // for plain PHP
+}
+
+// pageSuite holds the servers and the applications of the pages.
+type pageSuite struct {
+	t       *testing.T
+	root    string // a copy of sites/ and of the Composer packages, which the workers can read
+	clients []storeClient
+}
+
+// runPageSuite measures whole pages of applications that are deployed as in production, and prints the
+// table of the README.
+func runPageSuite(t *testing.T) {
+	daemon := harness.StartDaemon(t, journalSetting+"socket_mode = '0666'\nlog_level = 'warn'\n")
+	redisHost := harness.ReserveSubnet(t) + ".1"
+	harness.StartRedis(t, "--bind", redisHost, "--port", "6379")
+	tunedRedis := harness.StartRedis(t, "--unixsocketperm", "777")
+	s := &pageSuite{t: t, root: harness.NewDir(t), clients: listStoreClients(daemon.Socket(), redisHost+":6379", tunedRedis)}
+	s.installApplications()
+
+	table := "| median, ms |"
+	for _, c := range s.clients {
+		table += " " + c.name + " |"
+	}
+	table += "\n|" + strings.Repeat("---|", 1+len(s.clients))
+	for _, p := range pages {
+		if isSelected(t, p.name) {
+			t.Run(p.application, func(t *testing.T) { table += "\n" + s.measureRow(t, p) }) // stops its pools
+		}
+	}
+	commands := harness.DialRedis(t, tunedRedis).Do("INFO", "commandstats").Text
+	if strings.Contains(commands, "cmdstat_select") || strings.Contains(commands, "cmdstat_echo") {
+		t.Fatalf("the tuned client has sent SELECT or ECHO:\n%s", commands)
+	}
+	fmt.Printf("\n%s\n", table)
+}
+
+func listStoreClients(daemonSocket, redisAddress, tunedSocket string) []storeClient {
+	savePath := func(path string) string { return fmt.Sprintf("session.save_path = %q", path) }
+	return []storeClient{
+		{
+			name: "phpredis", kind: "phpredis", address: redisAddress, ini: []string{"extension = redis"},
+			sessionIni: []string{"session.save_handler = redis", savePath("tcp://" + redisAddress)},
+		},
+		{
+			// A pool of connections would check each one with ECHO.
+			name: "tuned", kind: "tuned", address: tunedSocket, ini: []string{"extension = redis", "redis.pconnect.pooling_enabled = 0"},
+			sessionIni: []string{"session.save_handler = redis", savePath("unix://" + tunedSocket + "?persistent=1")},
+		},
+		{name: "Predis", kind: "predis", address: redisAddress},
+		{
+			name: coatcheck, kind: coatcheck, address: daemonSocket,
+			ini:        []string{"extension = " + harness.Extension, "coatcheck.socket = " + daemonSocket},
+			sessionIni: []string{"session.save_handler = coatcheck", savePath("unix://" + daemonSocket)},
+		},
+		{name: "without the extension", kind: coatcheck, address: daemonSocket, sessionIni: []string{savePath("unix://" + daemonSocket)}},
+	}
+}
+
+// installApplications gives each application an authoritative class map.
+func (s *pageSuite) installApplications() {
+	harness.Must(s.t, os.CopyFS(s.root, os.DirFS("sites")))
+	applications, err := os.ReadDir(s.root)
+	harness.Must(s.t, err)
+	harness.Must(s.t, os.CopyFS(s.root+"/composer", os.DirFS(harness.Root+"/composer")))
+	for _, application := range applications {
+		cmd := exec.Command(check.RequireProgram(s.t, "composer"), "install", "--classmap-authoritative", "--no-interaction")
+		cmd.Dir = s.root + "/" + application.Name()
+		cmd.Env = append(harness.Environment(), "COMPOSER_HOME="+s.root, "COMPOSER_ALLOW_SUPERUSER=1")
+		mustRun(s.t, cmd)
+	}
+}
+
+func mustRun(t *testing.T, cmd *exec.Cmd) {
+	t.Helper()
+	if output, err := cmd.CombinedOutput(); err != nil {
+		t.Fatalf("run %s: %v: %s", cmd, err, output)
+	}
+}
+
+// measureRow returns the page's row of the table.
+func (s *pageSuite) measureRow(t *testing.T, p page) string {
+	var backends []backend
+	for _, c := range s.clients {
+		if !p.locksRedis || c.kind != "predis" {
+			backends = append(backends, s.deploy(t, p, c))
+		}
+	}
+	samples := compareBackends(t, benchmark{
+		name: p.name, description: "requested by one client", metric: "median, us", baseline: "tuned",
+		measure: func(b backend, duration time.Duration) (sample, error) { return s.measurePage(p, b, duration) },
+	}, backends)
+	row := "| " + p.name + " |"
+	for _, c := range s.clients {
+		if rounds := samples[c.name]; len(rounds) > 0 {
+			row += fmt.Sprintf(" %.2f", medianValue(rounds)/1000)
+		}
+		row += " |"
+	}
+	return row
+}
+
+// deploy builds the framework's caches for a client, and starts its pool. That has a single worker, so
+// that work after the response delays the next request and is measured too.
+func (s *pageSuite) deploy(t *testing.T, p page, c storeClient) backend {
+	b := backend{name: c.name, dir: harness.NewDir(t)}
+	varDir := b.dir + "/var"
+	harness.MkdirForWorkers(t, varDir)
+	env := append([]string{"BENCH_CLIENT=" + c.kind, "BENCH_ADDRESS=" + c.address, "BENCH_STORAGE=" + varDir}, p.env...)
+	for _, cache := range []string{"CONFIG", "PACKAGES", "ROUTES", "SERVICES"} { // Laravel's
+		env = append(env, fmt.Sprintf("APP_%s_CACHE=%s/%[1]s.php", cache, varDir))
+	}
+	for _, command := range deployCommands[p.application] {
+		cmd := harness.AsWorker(t, exec.Command("php", strings.Fields(command)...))
+		cmd.Dir = s.root + "/" + p.application
+		cmd.Env = append(harness.Environment(), env...)
+		mustRun(t, cmd)
+	}
+	pool := harness.PoolConfig{Workers: 1, Ini: slices.Concat(productionIni, c.ini)}
+	if p.application == "plain" {
+		pool.Ini = append(pool.Ini, c.sessionIni...)
+	}
+	if p.locksRedis {
+		pool.Ini = append(pool.Ini, "redis.session.locking_enabled = 1")
+	}
+	for _, variable := range env {
+		name, value, _ := strings.Cut(variable, "=")
+		pool.Conf = append(pool.Conf, fmt.Sprintf("env[%s] = %q", name, value))
+	}
+	harness.StartPool(t, b.dir, pool)
+	return b
+}
+
+func (s *pageSuite) measurePage(p page, b backend, duration time.Duration) (total sample, err error) {
+	c := fpmClient{&harness.FastCGI{Socket: b.dir + "/fpm.sock", Docroot: s.root + "/" + p.application + "/public", Fallback: "/index.php"}}
+	id, err := c.startSession(p.path)
+	if err != nil {
+		errorLog, readErr := os.ReadFile(b.dir + "/fpm.log")
+		return total, fmt.Errorf("start a session with %s: %w: %s", b.name, errors.Join(err, readErr), errorLog)
+	}
+	for start := time.Now(); time.Since(start) < duration; {
+		c.timeRequest(&total, id, p.path)
+	}
+	total.value = quantile(total.latencies, 0.5).Seconds() * 1e6
+	total.lost, err = c.countLostUpdates(1+total.done, p.path, id)
+	return total, err
+}
+
+// startSession makes a visitor's first request, and returns the value of the session cookie.
+func (c fpmClient) startSession(path string) (string, error) {
+	request, err := http.NewRequest(http.MethodGet, "http://site/"+path, nil)
+	if err != nil {
+		return "", err
+	}
+	response, err := c.RoundTrip(request)
+	if err != nil {
+		return "", err
+	}
+	defer response.Body.Close()
+	cookies := response.Cookies()
+	if response.StatusCode != http.StatusOK || len(cookies) != 1 {
+		return "", fmt.Errorf("status %d, with %d cookies", response.StatusCode, len(cookies))
+	}
+	return cookies[0].Value, nil
+}

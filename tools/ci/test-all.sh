@@ -25,15 +25,15 @@ unset MAKEFLAGS MFLAGS TEST ONLY PLATFORMS FUZZTIME SOAK_DURATION CLUSTER_SEED U
 # A long step must pass once for each version, and again only if its subject changes.
 readonly LONG_TABLE='
 matrix         version extension packages
-chaos-cluster  version cluster
-chaos          version journal
-soak-limit     version eviction
-seeds          version replication
+chaos-cluster  version cluster store
+chaos          version journal store
+soak-limit     version eviction store
+seeds          version replication store
 all-memory     version extension
-arm64          version extension
+arm64          version extension store
 docker         version packaging
 fresh          version installation
-soak           version
+soak           version store
 '
 
 # The gate must pass on the final product code, so it runs last.
@@ -74,7 +74,8 @@ list_paths() {
         replication) echo sidecar/internal/cluster/replica ;;
         cluster) echo sidecar/internal/cluster ;;
         journal) echo sidecar/internal/journal ;;
-        eviction) printf '%s\n' 'sidecar/*/eviction*.go' sidecar/internal/store/{batch,budget,memory}.go ;;
+        store) echo sidecar/internal/store ;;
+        eviction) echo 'sidecar/*/eviction*.go' ;;
         installation) printf '%s\n' Makefile tools/dev tools/demo ;;
     esac
 }

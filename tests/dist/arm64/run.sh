@@ -37,6 +37,6 @@ register_emulator() {
 register_emulator
 DEBIAN_ARCH=arm64 tools/ci/debootstrap.sh "$release" "$root" php-cli php-cgi php-dev gcc make procps
 CGO_ENABLED=0 GOARCH=arm64 go build -trimpath -buildvcs=false -o "$root/usr/local/bin/coatcheck" ./sidecar/cmd/coatcheck
-CGO_ENABLED=0 GOARCH=arm64 go test -short ./sidecar/internal/store/... # casts depend on alignment
+CGO_ENABLED=0 GOARCH=arm64 go test -short -exec qemu-aarch64-static ./sidecar/internal/store/... # casts depend on alignment
 tools/ci/chroot.sh --private-network --private-tmp --bind "$PWD" /coatcheck "$root" /coatcheck/tests/dist/arm64/guest.sh
 echo 'test-arm64: passed'

@@ -56,7 +56,7 @@ docs: ## Build the documentation site in bin/site
 	tools/dev/install.sh docs
 	mkdocs build
 
-bench: ## Benchmark against phpredis, Redis, memcached and files (55 minutes)
+bench: ## Benchmark against phpredis, Redis, memcached and files (1 hour)
 	tools/dev/install.sh build run bench
 	$(MAKE) build ext
 	tests/bench/run.sh -suite pages

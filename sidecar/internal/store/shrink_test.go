@@ -9,19 +9,9 @@ import (
 	"github.com/coatcheck/coatcheck/tools/dev/check"
 )
 
-// keysOfFirstShard returns keys that share one set of indexes.
-func keysOfFirstShard(n int) (keys []string) {
-	for i := 0; len(keys) < n; i++ {
-		if key := fmt.Sprint(i); command.ShardOfKey([]byte(key)) == 0 {
-			keys = append(keys, key)
-		}
-	}
-	return keys
-}
-
 func TestShrink_MemoryFollowsLiveEntries(t *testing.T) {
 	const forever = 100 * retentionMillis
-	keys := keysOfFirstShard(5000)
+	keys := keysInShard(5000)
 	inOwnBucket := func(add func(*fixture, string, int64)) func(*fixture, string, int64) {
 		return func(fx *fixture, key string, ttl int64) {
 			fx.keyspace.Bucket = key
@@ -64,7 +54,7 @@ func TestShrink_MemoryFollowsLiveEntries(t *testing.T) {
 
 func TestShrink_PausedListingSkipsRemovedSessions(t *testing.T) {
 	fx := newFixture(t)
-	keys := keysOfFirstShard(4 * yieldInterval)
+	keys := keysInShard(4 * yieldInterval)
 	for _, key := range keys {
 		fx.write(key, "", 0, "data")
 	}

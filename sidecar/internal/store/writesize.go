@@ -16,7 +16,7 @@ func WriteSize(c command.Command) int {
 		return 0
 	}
 	h := c.Head()
-	size := recordOverhead + len(h.Keyspace.Tenant) + len(h.Keyspace.Bucket) + len(h.Key)
+	size := recordOverhead + int(nameLen(h.Keyspace)) + len(h.Key)
 	switch c := c.(type) {
 	case *command.Batch:
 		size = 0

@@ -94,6 +94,7 @@ func StartPool(t testing.TB, dir string, p PoolConfig) *Pool {
 	}
 	command := slices.Concat(p.Wrapper, []string{check.RequireFPM(t), "-F", "-R", "-y", conf, "-c", ini})
 	cmd := exec.Command(command[0], command[1:]...)
+	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGTERM} // the workers would survive SIGKILL
 	cmd.Env = Environment()
 	if !p.Extensions {
 		cmd.Env = append(cmd.Env, "PHP_INI_SCAN_DIR=")

@@ -70,6 +70,9 @@ type pageSuite struct {
 // runPageSuite measures whole pages of applications that are deployed as in production, and prints the
 // table of the README.
 func runPageSuite(t *testing.T) {
+	if harness.Worker == nil {
+		fmt.Println("The workers and the daemon share one user. Run this as root to separate them, as in production.")
+	}
 	daemon := harness.StartDaemon(t, journalSetting+"socket_mode = '0666'\nlog_level = 'warn'\n")
 	redisHost := harness.ReserveSubnet(t) + ".1"
 	harness.StartRedis(t, "--bind", redisHost, "--port", "6379")
@@ -201,8 +204,14 @@ func (s *pageSuite) measurePage(p page, b backend, duration time.Duration) (tota
 		c.timeRequest(&total, id, p.path)
 	}
 	total.value = quantile(total.latencies, 0.5).Seconds() * 1e6
-	total.lost, err = c.countLostUpdates(1+total.done, p.path, id)
-	return total, err
+	if total.lost, err = c.countLostUpdates(1+total.done, p.path, id); err != nil {
+		return total, err
+	}
+	// The table has no column for these, and a page that skips its work would look fast.
+	if total.failed != 0 || total.lost != 0 {
+		return total, fmt.Errorf("measure %s: %d requests failed, and %d writes were lost", b.name, total.failed, total.lost)
+	}
+	return total, nil
 }
 
 // startSession makes a visitor's first request, and returns the value of the session cookie.

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Benchmarks coatcheck, with the journal enabled, against phpredis, php-memcached and PHP's files
-# handler. `make bench` installs the dependencies and runs all suites.
+# handler. It first installs the dependencies and builds the extension. `make bench` runs all suites.
 #
 #   BENCH_SECONDS=2     measurement time per backend and round
 #   BENCH_ROUNDS=7      number of rounds; with the defaults a run takes half an hour
@@ -14,12 +14,19 @@
 #                           memory, restart, scan and backup of stores with that many entries, as
 #                           medians of three; -only small skips the kinds that load slowly
 set -euo pipefail
-cd "$(dirname "$0")"
+cd "$(dirname "$0")/../.."
+PATH=$PWD/bin/toolchain:$PATH # see the Makefile
 
+tools/dev/install.sh build run bench
+make --silent ext
+
+cd tests/bench
+umask 022 # the workers run as another user
 mkdir -p out
 go test -c -o out/bench .
 printf '%d processors, Linux %s, load average %s\n' \
     "$(nproc)" "$(uname -r)" "$(cut -d ' ' -f 1 /proc/loadavg)"
 printf '%s\n' "$(php -v | head -n 1)" "$(redis-server --version)" "$(memcached --version)"
-exec out/bench -test.run '^TestBench$' -test.timeout 1h -suite sessions \
+# With CI, a missing prerequisite is an error instead of a silent skip.
+CI=1 exec out/bench -test.run '^TestBench$' -test.timeout 1h -suite sessions \
     -duration "${BENCH_SECONDS:-2}s" -rounds "${BENCH_ROUNDS:-7}" "$@"

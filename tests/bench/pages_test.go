@@ -80,7 +80,7 @@ func runPageSuite(t *testing.T) {
 	s := &pageSuite{t: t, root: harness.NewDir(t), clients: listStoreClients(daemon.Socket(), redisHost+":6379", tunedRedis)}
 	s.installApplications()
 
-	table := "| median, ms |"
+	table := "| standalone, median, ms |"
 	for _, c := range s.clients {
 		table += " " + c.name + " |"
 	}

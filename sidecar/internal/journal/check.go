@@ -54,6 +54,7 @@ type nopClusterLog struct{}
 func (nopClusterLog) Restore([]byte) error                { return nil }
 func (nopClusterLog) Discard() bool                       { return false }
 func (nopClusterLog) Snapshot() func(emit func(b []byte)) { return nil }
+func (nopClusterLog) EstimateUnappliedSize() int64        { return 0 }
 
 // lockDirShared keeps daemons out of the directory until release is called.
 func lockDirShared(dir directory) (release func(), err error) {

@@ -45,7 +45,7 @@ type compactor struct {
 	reserve       reserve
 	snapshotBytes int64 // size of the last snapshot
 	needsRekey    bool  // some file is not encrypted with the current key
-	// sizeFactor is how much larger than estimated the last snapshot was, and at least 1.
+	// sizeFactor is how much larger than estimated the store was in the last snapshot, and at least 1.
 	sizeFactor float64
 }
 
@@ -76,6 +76,10 @@ func (u diskUsage) snapshotFits() bool { return u.live+rotationBytes <= u.reserv
 func (c *compactor) measureDisk() (u diskUsage, err error) {
 	estimate := int64(c.sizeFactor * float64(c.store.EstimateSnapshotSize(c.cfg.PersistValues)))
 	status := c.writer.status()
+	// A replica must write in order to apply its log, so a full disk reserves nothing for that log.
+	if !isDiskFull(status.failure) {
+		estimate += c.estimateUnappliedSize()
+	}
 	u.segments, u.snapshot = status.segmentBytes, c.snapshotBytes
 	// The estimate is generous for small entries, but all of them are already in the journal.
 	u.live = min(estimate, u.segments+u.snapshot+status.pendingBytes+c.store.EstimateEmptySnapshotSize())
@@ -87,11 +91,19 @@ func (c *compactor) measureDisk() (u diskUsage, err error) {
 	}
 	// A replica removes expired entries only through its log. If the disks of a quorum are full,
 	// the space for those log entries has to come out of the reserve.
-	if c.cfg.Cluster != nil && (u.room() < 0 || isDiskFull(c.writer.Ready())) {
+	if c.cfg.Cluster != nil && (u.room() < 0 || isDiskFull(status.failure)) {
 		unexpired := estimate - int64(c.sizeFactor*float64(c.store.MeasureExpired(c.cfg.Clock())))
 		u.expired = u.live - min(u.live, max(0, unexpired))
 	}
 	return u, nil
+}
+
+// estimateUnappliedSize returns what a cluster server's snapshot holds in addition to the store.
+func (c *compactor) estimateUnappliedSize() int64 {
+	if c.cfg.Cluster == nil {
+		return 0
+	}
+	return c.cfg.Cluster.EstimateUnappliedSize()
 }
 
 // adjustReserve sizes the reserve for the live data, and returns the resulting usage. The journal

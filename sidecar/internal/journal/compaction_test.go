@@ -257,6 +257,62 @@ func TestFullDisk_ReplicaGivesUpReserveOfExpiredSessions(t *testing.T) {
 	tickUntilWritable(t, j)
 }
 
+// A restarted replica's store is empty until a leader has committed its log again.
+func TestReserve_CoversUnappliedLog(t *testing.T) {
+	const records, recordBytes = 256, 8 << 10
+	cfg, disk := newFaultyDisk(t, t.TempDir())
+	cfg.Cluster, cfg.Clock = emptyClusterLog{}, func() int64 { return now }
+	_, j := mustOpen(t, cfg)
+	for range records {
+		j.Append(bytes.Repeat([]byte{0x80}, recordBytes))
+	}
+	check.Must(t, j.Commit())
+	crash(j)
+
+	cfg.Cluster = &unappliedClusterLog{}
+	s, j := mustOpen(t, cfg)
+	defer crash(j)
+	set(t, s, j, "k", "1")
+	tick(j)
+	if j.compactor.snapshotBytes != 0 {
+		t.Error("a snapshot was taken although it could free nothing")
+	}
+	disk.SetCapacity(disk.Used())
+	check.Must(t, j.Snapshot())
+	if size := j.compactor.snapshotBytes; size < records*recordBytes {
+		t.Errorf("the snapshot has %d bytes, which is less than the log", size)
+	}
+	if factor := j.compactor.sizeFactor; factor != 1 {
+		t.Errorf("the log has raised the store's estimate %.1f times", factor)
+	}
+}
+
+// unappliedClusterLog retains every record that it has restored.
+type unappliedClusterLog struct {
+	nopClusterLog
+	records [][]byte
+}
+
+func (l *unappliedClusterLog) Restore(record []byte) error {
+	l.records = append(l.records, bytes.Clone(record))
+	return nil
+}
+
+func (l *unappliedClusterLog) Snapshot() func(func([]byte)) {
+	return func(emit func([]byte)) {
+		for _, record := range l.records {
+			emit(record)
+		}
+	}
+}
+
+func (l *unappliedClusterLog) EstimateUnappliedSize() (size int64) {
+	for _, record := range l.records {
+		size += int64(maxFrameHeaderSize + len(record))
+	}
+	return size
+}
+
 type emptyClusterLog struct{ nopClusterLog }
 
 func (emptyClusterLog) Snapshot() func(func([]byte)) { return func(func([]byte)) {} }

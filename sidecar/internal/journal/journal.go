@@ -60,6 +60,9 @@ type ClusterLog interface {
 	// Snapshot is called before the store is written to a snapshot. The returned function is
 	// called afterwards and emits the log records that belong in the same file.
 	Snapshot() func(emit func(record []byte))
+	// EstimateUnappliedSize returns an upper bound for the bytes that a snapshot needs for the entries
+	// that the store has not applied. After a restart, that is the whole log until a leader commits it.
+	EstimateUnappliedSize() int64
 }
 
 // IsClusterRecord reports whether a record belongs to a ClusterLog rather than to the store.

@@ -37,13 +37,14 @@ func (c *compactor) compact() error {
 		return fmt.Errorf("rotate segment: %w", err)
 	}
 	estimate := c.store.EstimateSnapshotSize(c.cfg.PersistValues)
+	logBytes := c.estimateUnappliedSize()
 	size, err := c.saveSnapshot(cut.number)
 	if err != nil {
 		return err
 	}
 	estimate = max(estimate, c.store.EstimateSnapshotSize(c.cfg.PersistValues))
 	if estimate > 0 { // it is 0 until the store has a tenant
-		c.sizeFactor = max(1, float64(size)/float64(estimate))
+		c.sizeFactor = max(1, float64(size-logBytes)/float64(estimate))
 	}
 	c.cfg.Metrics.snapshot.Observe(time.Since(start).Seconds())
 	removed := c.removeSupersededFiles(cut.number)

@@ -277,6 +277,27 @@ func (e *Engine) Snapshot() func(emit func(record []byte)) {
 	}
 }
 
+// maxEntryOverhead bounds what the record of an entry adds to its payload, with the journal's framing
+// and encryption.
+const maxEntryOverhead = 80
+
+// EstimateUnappliedSize returns an upper bound for the bytes of the log entries that Snapshot would
+// emit. It may be called before Start.
+func (e *Engine) EstimateUnappliedSize() (size int64) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	for n := range e.groups {
+		entries := e.persisted[n].entries
+		if log := e.groups[n].log; log != nil {
+			entries = log.entriesAfter(log.applied)
+		}
+		for _, entry := range entries {
+			size += int64(maxEntryOverhead + len(entry.GetData()))
+		}
+	}
+	return size
+}
+
 // captureMembership returns the record of the membership, or nil if there is none.
 func (e *Engine) captureMembership() []byte {
 	e.mu.Lock()

@@ -52,6 +52,40 @@ func TestVote_SurvivesSnapshot(t *testing.T) {
 	}
 }
 
+func TestUnappliedSize_CoversRestoredLogUntilItIsApplied(t *testing.T) {
+	sim := newSimulation(t, 1, 3)
+	sim.awaitConvergence()
+	leader, followers := sim.leaderOf(0)
+	for _, key := range keysInGroup(0, 20) {
+		sim.mustExecute(leader, setnx(key, 1))
+	}
+	sim.awaitConvergence()
+	node := followers[0]
+	node.losePower()
+	node.start()
+
+	var entryBytes int64
+	estimate := node.engine.EstimateUnappliedSize()
+	node.engine.Snapshot()(func(record []byte) {
+		if record[0] == recEntry {
+			entryBytes += int64(len(record))
+		}
+	})
+	if entryBytes == 0 || estimate < entryBytes {
+		t.Errorf("the estimate is %d bytes, and a snapshot has %d bytes of entries", estimate, entryBytes)
+	}
+	sim.advanceUntil("the log is applied", func() bool { return node.engine.EstimateUnappliedSize() == 0 })
+}
+
+func TestUnappliedSize_IsKnownBeforeStart(t *testing.T) {
+	const payloadBytes = 1000
+	e := &Engine{}
+	check.Must(t, e.Restore(encodeWALEntry(0, &pb.Entry{Index: new(uint64(1)), Data: make([]byte, payloadBytes)})))
+	if size := e.EstimateUnappliedSize(); size < payloadBytes {
+		t.Errorf("the estimate is %d bytes, want at least %d", size, payloadBytes)
+	}
+}
+
 // A flush covers only the records that were appended before it started.
 func TestFlush_DoesNotAcknowledgeLaterEntries(t *testing.T) {
 	sim := newSimulation(t, 1, 1)

@@ -9,6 +9,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -203,7 +204,9 @@ func FileLockWaiters(t testing.TB) (pids []int) {
 		Must(t, err)
 		pids = append(pids, pid)
 	}
-	return pids
+	// The file is not read atomically, and repeats a lock if others are taken in the meantime.
+	slices.Sort(pids)
+	return slices.Compact(pids)
 }
 
 // Log returns the log, or the error if it cannot be read.

@@ -9,7 +9,6 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
-	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -191,22 +190,29 @@ func (p *Process) Children(t testing.TB) (pids []int) {
 	return pids
 }
 
-var fileLockWaiter = regexp.MustCompile(`-> FLOCK +ADVISORY +WRITE (\d+) `)
+// fileLockWaiter captures the position of the lock in /proc/locks, the waiter's PID, and the file.
+var fileLockWaiter = regexp.MustCompile(`(\d+): +-> FLOCK +ADVISORY +WRITE (\d+) (\S+)`)
 
-// FileLockWaiters returns the PIDs of all processes that are blocked on an exclusive flock, as PHP
-// is while it waits for a session file.
+// FileLockWaiters returns the PID of each thread that is blocked on an exclusive flock, as PHP is
+// while it waits for a session file. Threads of one process have the same PID.
 func FileLockWaiters(t testing.TB) (pids []int) {
 	t.Helper()
 	locks, err := os.ReadFile("/proc/locks")
 	Must(t, err)
+	// The kernel prints a lock and its waiters atomically, but repeats them at a later position if
+	// other locks are taken between two reads.
+	firstPositions := map[string]string{}
 	for _, match := range fileLockWaiter.FindAllStringSubmatch(string(locks), -1) {
-		pid, err := strconv.Atoi(match[1])
+		position, file := match[1], match[3]
+		if first, isListed := firstPositions[file]; isListed && first != position {
+			continue
+		}
+		firstPositions[file] = position
+		pid, err := strconv.Atoi(match[2])
 		Must(t, err)
 		pids = append(pids, pid)
 	}
-	// The file is not read atomically, and repeats a lock if others are taken in the meantime.
-	slices.Sort(pids)
-	return slices.Compact(pids)
+	return pids
 }
 
 // Log returns the log, or the error if it cannot be read.

@@ -254,9 +254,7 @@ func (b *browser) awaitBlockedOrDone(r *request) (blocked bool) {
 }
 
 func (b *browser) isBlockedOnFile(r *request) bool {
-	locks, err := os.ReadFile("/proc/locks")
-	harness.Must(b.t, err)
-	return strings.Contains(string(locks), fmt.Sprintf("-> FLOCK  ADVISORY  WRITE %d ", r.pid))
+	return slices.Contains(harness.FileLockWaiters(b.t), r.pid)
 }
 
 // countExtraWaiters returns the number of waiters on a node, minus those known to be blocked there.

@@ -15,7 +15,8 @@ if (!session_start()) {
     http_response_code(500);
     exit;
 }
-$_SESSION[bin2hex(random_bytes(8))] = 1;
+// Without the prefix, a key of only digits would become an integer, which PHP does not save.
+$_SESSION['item_' . bin2hex(random_bytes(8))] = 1;
 usleep((int) $_GET['hold_us']);
 if (!session_write_close()) {
     http_response_code(500);

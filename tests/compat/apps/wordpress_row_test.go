@@ -13,10 +13,10 @@ import (
 	"github.com/coatcheck/coatcheck/tests/internal/harness"
 )
 
-// checkUpgrade upgrades one of two hosts from the previous release, first without its drop-in.
+// checkUpgrade upgrades one of two hosts from 0.1.0, which has no row, first without its drop-in.
 func (s wordpressFixture) checkUpgrade(t *testing.T) {
 	const firstRequests = 12
-	release := harness.PreviousRelease(t)
+	release := harness.FirstRelease(t)
 	upgraded, old := s.startTwoHosts(t, "upgrade", siteConfig{workers: firstRequests})
 	old.setOverride("socket", upgraded.Socket())
 	for _, w := range []*wordpress{upgraded, old} {
@@ -26,7 +26,7 @@ func (s wordpressFixture) checkUpgrade(t *testing.T) {
 	site := newLiveSite(upgraded, old)
 	isKept := old.storeTransient()
 	if row := old.database.readCacheRow("upgrade"); row != "" {
-		t.Fatalf("the previous release has written the row %q", row)
+		t.Fatalf("0.1.0 has written the row %q", row)
 	}
 
 	upgraded.replacePlugin(harness.Root)

@@ -18,6 +18,8 @@ import (
 // LatestReleaseFile names the commit of the last release, and is relative to Root. `make samples` writes it.
 const LatestReleaseFile = "tests/compat/releases/testdata/LATEST"
 
+const firstReleaseCommit = "e1dfccff686a4c11903a9933f931ee7c7edac0f3"
+
 // Release is a built version of the product, in a directory that every user can read.
 type Release struct {
 	Root      string // has the Composer packages in composer/, as a checkout does
@@ -38,13 +40,27 @@ var buildPreviousRelease = sync.OnceValues(func() (Release, error) {
 	return BuildRelease(strings.TrimSpace(string(commit)))
 })
 
-// PreviousRelease builds the last release from the Git history, which makes the test a slow one.
-// Without the history, it skips the test, or fails it in CI.
+var buildFirstRelease = sync.OnceValues(func() (Release, error) { return BuildRelease(firstReleaseCommit) })
+
+// PreviousRelease returns the last release, with which the code under test must work side by side.
 func PreviousRelease(t testing.TB) Release {
+	t.Helper()
+	return requireRelease(t, buildPreviousRelease)
+}
+
+// FirstRelease returns 0.1.0, for tests that depend on what later releases have added.
+func FirstRelease(t testing.TB) Release {
+	t.Helper()
+	return requireRelease(t, buildFirstRelease)
+}
+
+// requireRelease builds a release from the Git history, which makes the test a slow one.
+// Without the history, it skips the test, or fails it in CI.
+func requireRelease(t testing.TB, build func() (Release, error)) Release {
 	t.Helper()
 	check.Slow(t)
 	RequirePHP(t)
-	release, err := buildPreviousRelease()
+	release, err := build()
 	if errors.Is(err, errNoHistory) {
 		check.SkipUnlessCI(t, err.Error())
 	}

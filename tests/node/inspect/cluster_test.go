@@ -13,7 +13,7 @@ func TestCluster_NamesOlderSilentAndRestartedServers(t *testing.T) {
 	check.Slow(t)
 	harness.SkipAgentRun(t, "it starts its own cluster")
 	c := harness.PrepareCluster(t)
-	c.Servers[0].Binary = harness.PreviousRelease(t).Binary
+	c.Servers[0].Binary = harness.FirstRelease(t).Binary
 	c.Bootstrap("")
 	agent := c.StartAgent("")
 	c.AwaitBalance()

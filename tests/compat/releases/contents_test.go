@@ -133,6 +133,7 @@ func normalize(v any) any {
 	case map[string]any:
 		delete(v, "held_ms")
 		delete(v, "pid")
+		delete(v, "node") // not stored: a node recognizes its clients only until a reboot or a copy
 		for name, field := range v {
 			v[name] = normalize(field)
 		}

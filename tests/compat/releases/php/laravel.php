@@ -1,7 +1,7 @@
 <?php
 
 /**
- * The sample of coatcheck/laravel, for a site with a prefix and for one without.
+ * The sample of coatcheck/laravel, for a site with a prefix, one without, and a separate tenant.
  */
 
 declare(strict_types=1);
@@ -21,14 +21,20 @@ require "$root/composer/laravel/tests/autoload.php";
 function boot_laravel_sites(): iterable
 {
     // Since 0.2, a site without a prefix must say so, and Laravel reads "empty" as the empty string.
-    foreach (['unnamed' => 'empty', 'shop' => 'shop'] as $name => $prefix) {
+    foreach (['unnamed' => 'empty', 'shop' => 'shop', 'tenant' => 'shop'] as $name => $prefix) {
         putenv("COATCHECK_PREFIX=$prefix");
+        putenv($name === 'tenant' ? 'COATCHECK_TENANTS=separate' : 'COATCHECK_TENANTS');
         $app = new Application(getcwd());
         $app->instance('env', 'production');
         $app->instance('files', new Filesystem());
         $app->instance('config', new Repository([
             'app' => ['name' => 'Laravel', 'env' => 'production'],
-            'cache' => ['default' => 'coatcheck', 'prefix' => 'laravel_cache_'],
+            'cache' => [
+                'default' => 'coatcheck',
+                'prefix' => 'laravel_cache_',
+                'stores' => ['limits' => ['driver' => 'coatcheck', 'table' => 'limits']],
+            ],
+            'database' => ['default' => 'mysql', 'connections' => ['mysql' => ['database' => 'central']]],
             'session' => ['driver' => 'coatcheck', 'cookie' => 'laravel_session', 'lifetime' => LIFETIME_SECONDS / 60],
             'auth' => ['defaults' => ['guard' => 'web'], 'guards' => ['web' => ['driver' => 'session']]],
             'logging' => ['default' => 'stderr', 'channels' => ['stderr' => ['driver' => 'errorlog']]],
@@ -37,6 +43,9 @@ function boot_laravel_sites(): iterable
         Facade::setFacadeApplication($app);
         array_map($app->register(...), [CacheServiceProvider::class, SessionServiceProvider::class, CoatcheckServiceProvider::class]);
         $app->boot();
+        if ($name === 'tenant') {
+            $app->make('config')->set('database.connections.mysql.database', 'acme');
+        }
         yield $name => $app;
     }
 }
@@ -56,6 +65,7 @@ return [
             $cache->putMany(sample_values(), LIFETIME_SECONDS);
             $cache->forever('forever', $name);
             $cache->increment('counter', 3);
+            $app->make('cache')->store('limits')->forever('limit', $name);
             $cache->tags(['kept', 'both'])->put('tagged', 'kept', LIFETIME_SECONDS);
             $cache->tags(['flushed', 'both'])->put('tagged', 'flushed', LIFETIME_SECONDS);
             $cache->tags('flushed')->flush();
@@ -76,6 +86,7 @@ return [
             foreach ([...array_keys(sample_values()), 'site'] as $key) {
                 yield "$name: session $key" => $session->get($key);
             }
+            yield "$name: store with a table" => $app->make('cache')->store('limits')->get('limit');
             yield "$name: sessions of the user" => count($session->getHandler()->userSessions(42)->list());
             yield "$name: tagged" => $cache->tags(['kept', 'both'])->get('tagged');
             yield "$name: flushed earlier" => $cache->tags(['flushed', 'both'])->get('tagged');

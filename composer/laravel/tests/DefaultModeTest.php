@@ -37,7 +37,8 @@ final class DefaultModeTest extends OverlapTestCase
             $serialCounts['coatcheck'] += (int) in_array($outcome, $serial, true);
             $serialCounts['redis'] += (int) in_array($this->runOverlapping('redis', $pair), $serial, true);
         }
-        self::assertGreaterThanOrEqual(0.75 * count($names) ** 2, $serialCounts['coatcheck'], json_encode($serialCounts));
+        fprintf(STDERR, "\nof %d pairs, these end as a serial order: %s\n", count($names) ** 2, json_encode($serialCounts));
+        self::assertGreaterThanOrEqual(0.75 * count($names) ** 2, $serialCounts['coatcheck']);
         self::assertLessThan(0.5 * count($names) ** 2, $serialCounts['redis'], 'the control');
     }
 

@@ -32,14 +32,6 @@ final class MigrationTest extends LaravelTestCase
     protected ?bool $locking = null;
     private string $directory;
 
-    /** PHP 8.6 warns when it loads Laravel's own handlers, which lack two methods. */
-    public static function setUpBeforeClass(): void
-    {
-        foreach (['Array', 'CacheBased', 'Cookie', 'File'] as $kind) {
-            @class_exists("Illuminate\\Session\\{$kind}SessionHandler");
-        }
-    }
-
     protected function setUp(): void
     {
         parent::setUp();

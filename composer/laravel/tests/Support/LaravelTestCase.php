@@ -39,6 +39,14 @@ abstract class LaravelTestCase extends TestCase
         return ['default' => [null], 'locking' => [true]];
     }
 
+    /** PHP 8.6 warns when it loads Laravel's own handlers, which lack two methods. */
+    public static function setUpBeforeClass(): void
+    {
+        foreach (['Array', 'CacheBased', 'Cookie', 'File'] as $kind) {
+            @class_exists("Illuminate\\Session\\{$kind}SessionHandler");
+        }
+    }
+
     protected function setUp(): void
     {
         $this->prefix = 'test-' . bin2hex(random_bytes(4)) . '-';

@@ -6,7 +6,7 @@
 #include "src/settings.h"
 
 /* Written by tools/packaging/version.sh. */
-#define PHP_COATCHECK_VERSION "0.2.0"
+#define PHP_COATCHECK_VERSION "0.3.0"
 
 #define COAT_ID_MAX 256
 

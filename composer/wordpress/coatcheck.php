@@ -3,7 +3,7 @@
 /**
  * Plugin Name: coatcheck
  * Description: A persistent object cache with atomic operations and reads from shared memory.
- * Version: 0.2.0
+ * Version: 0.3.0
  * Requires at least: 6.1
  * Requires PHP: 8.1
  * Update URI: false

@@ -10,7 +10,7 @@ import (
 )
 
 // Version is written by tools/packaging/version.sh. It is a variable so that tests can link another.
-var Version = "0.2.0"
+var Version = "0.3.0"
 
 // Run executes a command line, without the program name, and returns its exit code.
 func Run(args []string, in io.Reader, out, errOut io.Writer) int {

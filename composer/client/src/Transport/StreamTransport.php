@@ -21,7 +21,7 @@ use Coatcheck\InvalidArgumentException;
 final class StreamTransport implements VersionedTransportInterface
 {
     private const PROTOCOL_VERSION = 1;
-    private const CLIENT = 'coatcheck-client/0.2.0'; // the version is generated
+    private const CLIENT = 'coatcheck-client/0.3.0'; // the version is generated
 
     /** @var array<string, ConnectionPool> the pools of this web request, by socket */
     private static array $sharedPools = [];

@@ -11,7 +11,7 @@ const (
 	Version = 1
 	// MinorVersion rises with each release that adds parameters or methods. A daemon rejects those
 	// that it does not know, so clients send them only if the handshake has announced this number.
-	MinorVersion = 1
+	MinorVersion = 2
 	// HeaderSize is the size of a frame's length prefix, in bytes.
 	HeaderSize = 4
 	// DefaultMaxFrame is the default limit on a frame's payload, in bytes.

@@ -5,7 +5,6 @@ declare(strict_types=1);
 namespace Coatcheck\Client;
 
 use Coatcheck\Client\Migration\Stage;
-use Coatcheck\Client\Transport\Protocol;
 use Coatcheck\ConnectionException;
 use Coatcheck\Exception as CoatcheckException;
 use Coatcheck\OutcomeUnknownException;
@@ -32,7 +31,9 @@ final class ManagedSession
     private bool $isReadonly = false;
     private bool $wasRejected = false;
     private bool $isOutdated = false;
-    private string $data = '';
+
+    /** Null after discardData(). */
+    private ?string $data = '';
 
     /** The locking mode that open() used. */
     private string $locking = SessionOptions::UNLOCKED;
@@ -80,7 +81,7 @@ final class ManagedSession
     /** Returns the data as last read or written, which is the base of a three-way merge. */
     public function data(): string
     {
-        return $this->data;
+        return $this->data ?? '';
     }
 
     public function lockState(): SessionLockState
@@ -234,6 +235,13 @@ final class ManagedSession
         $this->fencingToken = 0;
     }
 
+    /** Frees the data. The next write is still conditional, but cannot be merged. */
+    public function discardData(): void
+    {
+        $this->opened = null;
+        $this->data = null;
+    }
+
     /**
      * Stores the session without reading it. Other requests can then use it, so later writes are
      * treated as if it had been opened in the given locking mode and saved.
@@ -242,7 +250,7 @@ final class ManagedSession
      */
     public function create(string $data, ?string $label, string $locking, bool $isBookkeeping = false): void
     {
-        $this->commit($data, $label, isBookkeeping: $isBookkeeping);
+        $this->commit(new SessionWrite($data, $label, $isBookkeeping));
         $this->locking = $locking;
         if ($locking === SessionOptions::LOCK || $locking === SessionOptions::LOCK_WRITERS) {
             $this->lockState = SessionLockState::Released;
@@ -316,7 +324,7 @@ final class ManagedSession
     public function save(string $data, ?string $label = null, bool $isBookkeeping = false): void
     {
         try {
-            $this->commit($data, $label, isBookkeeping: $isBookkeeping, givesWay: $isBookkeeping);
+            $this->commit(new SessionWrite($data, $label, $isBookkeeping, $isBookkeeping ? SessionWrite::GIVE_WAY : SessionWrite::FOLLOW_LOCKING));
         } catch (RefusedException $rejection) {
             if (!$this->isUnchanged($data) && !$this->options->stage?->toleratesRejection($rejection->getReason())) {
                 throw $rejection;
@@ -325,49 +333,33 @@ final class ManagedSession
     }
 
     /**
-     * Like save(), but throws on every rejection and can retain the lock.
-     *
-     * @param (\Closure(string): ?array{data: string, label: ?string, bookkeeping?: bool})|null $resolve receives
-     *     the data of a concurrent write. It returns what to store instead of $data, or null to let the daemon decide
-     * @param bool $isRewrite whether the request is known to have set a value again. If locking is off, even
-     *     unchanged data then counts as a write
-     * @param bool $validates whether $resolve also applies if locking is off. It must then not return null
-     * @param bool $recreates whether to store the session again if it has expired since an unlocked read
-     * @param bool $givesWay whether to store nothing after a concurrent write, even if locking is off
+     * Like save(), but throws on every rejection.
      *
      * @throws CoatcheckException if the request fails
      */
-    public function commit(
-        string $data,
-        ?string $label = null,
-        bool $release = true,
-        bool $isBookkeeping = false,
-        ?\Closure $resolve = null,
-        bool $isRewrite = false,
-        bool $validates = false,
-        bool $recreates = false,
-        bool $givesWay = false,
-    ): void {
-        $mustOverwrite = $isRewrite && $this->locking === SessionOptions::UNLOCKED;
+    public function commit(SessionWrite $write): void
+    {
+        $data = $write->data;
+        $release = !$write->keepsLock;
+        $mustOverwrite = $write->isRewrite && $this->isUnlocked();
         $isTouch = $this->hasBase() && $this->isUnchanged($data) && !$mustOverwrite;
-        $params = $this->commitParams($isTouch ? null : $data, $label, $release);
-        if ($recreates && Protocol::supports($this->client->getTransport(), Protocol::SINCE_0_2)) {
+        $params = $this->commitParams($isTouch ? null : $data, $write->label, $release);
+        if ($write->onConflict === SessionWrite::VALIDATE_OR_RECREATE) {
             $params['recreate'] = true;
         }
         if ($isTouch) {
             $onDemand = ['data' => $data];
             $params += $this->revision === 0 ? $onDemand : [];
         } else {
-            $onDemand = $givesWay ? ['touch' => true] : null;
-            // Unlike "reject", "merge" reports a conflict without logging a lost write.
-            $params += ['on_conflict' => $givesWay || ($validates && $this->isUnlocked()) ? 'merge' : $this->conflictPolicy()];
-            $params += $isBookkeeping ? ['bookkeeping' => true] : [];
+            $onDemand = $write->onConflict === SessionWrite::GIVE_WAY ? ['touch' => true] : null;
+            $params += ['on_conflict' => $this->conflictPolicy($write)];
+            $params += $write->isBookkeeping ? ['bookkeeping' => true] : [];
         }
         $this->hasUnsavedId = false; // a failed write must not be followed by an empty one
         $this->wasRejected = false;
         $this->isOutdated = false;
         try {
-            $this->revision = $this->sendCommit($params, $onDemand, $isTouch ? null : $resolve);
+            $this->revision = $this->sendCommit($params, $onDemand, $isTouch ? null : $write->resolve);
         } catch (RefusedException $rejection) {
             $this->wasRejected = true;
             if ($release) {
@@ -492,12 +484,12 @@ final class ManagedSession
     private function sendMerge(array $params): int
     {
         $merge = [
-            'base' => $this->data,
+            'base' => $this->data(),
             'format' => $this->format ?? (string) ini_get('session.serialize_handler'),
             'merge_keys' => $this->options->mergeKeys,
             'label_key' => $this->options->labelKey,
         ];
-        if ($this->opened?->label !== null && Protocol::supports($this->client->getTransport(), Protocol::SINCE_0_2)) {
+        if ($this->opened?->label !== null) {
             $merge['base_label'] = $this->opened->label;
         }
         try {
@@ -573,11 +565,16 @@ final class ManagedSession
             + ($this->isSuccessor ? ['successor' => true] : []);
     }
 
-    /** With the base of a merge, the daemon can tell whether a lock holder must give way. */
-    private function conflictPolicy(): string
+    /**
+     * With the base of a merge, the daemon can tell whether a lock holder must give way. Unlike "reject",
+     * "merge" also reports a conflict without logging a lost write.
+     */
+    private function conflictPolicy(SessionWrite $write): string
     {
         return match (true) {
-            $this->locking === SessionOptions::UNLOCKED => 'overwrite',
+            $write->onConflict === SessionWrite::GIVE_WAY => 'merge',
+            $this->isUnlocked() => $write->onConflict === SessionWrite::FOLLOW_LOCKING ? 'overwrite' : 'merge',
+            $this->data === null => 'reject',
             $this->options->mergeKeys === '' && !$this->mayBeLocked() => 'reject',
             default => 'merge',
         };

@@ -4,6 +4,7 @@ declare(strict_types=1);
 
 namespace Coatcheck\Laravel\Tests;
 
+use Coatcheck\BusyException;
 use Coatcheck\Client\SessionHandle;
 use Coatcheck\Client\Tests\Support\Daemon;
 use Coatcheck\Client\Tests\Support\Thrown;
@@ -209,6 +210,18 @@ final class OutsideRequestTest extends LaravelTestCase
         $session->put('n', 'last');
         $session->save();
         self::assertSame('last', $this->startSession($this->createConsoleApplication())->get('n'));
+    }
+
+    public function testPageWaitsForTheRequestOfAnotherVisitorBeforeItWrites(): void
+    {
+        $impatient = ['coatcheck.session' => ['prefix' => $this->prefix, 'lock_wait' => 0, 'lock_failure' => 'fail']];
+        $notify = fn () => $this->visit(null, function (Store $admin): void {
+            $attributes = unserialize($admin->getHandler()->read($this->id));
+            $admin->getHandler()->write($this->id, serialize(['notice' => true] + $attributes));
+        }, $impatient);
+        $this->visit($this->id, static fn () => Thrown::by($notify, BusyException::class));
+        $notify();
+        self::assertTrue($this->startSession($this->createConsoleApplication())->get('notice'));
     }
 
     public function testBindingARequestDoesNotLock(): void

@@ -9,6 +9,7 @@ use Coatcheck\Client\ClientInterface;
 use Coatcheck\Client\ManagedSession;
 use Coatcheck\Client\ManagedSessionHandlerInterface;
 use Coatcheck\Client\Migration\Stage;
+use Coatcheck\Client\OtherSessions;
 use Coatcheck\Client\Reason;
 use Coatcheck\Client\RequestContext;
 use Coatcheck\Client\SessionLabel;
@@ -151,8 +152,7 @@ final class Handler implements
             return false;
         }
         if ($this->session?->id !== $id) {
-            $label = $id === session_id() ? $this->findLabel() : null;
-            return $this->runOrWarn($id, 'write', fn () => $this->otherSessions()->write($id, $data, $label));
+            return $this->runOrWarn($id, 'write', fn () => $this->writeOtherSession($id, $data));
         }
         $rejection = $this->session->explainWriteDenial($data);
         if ($rejection !== null) {
@@ -185,7 +185,7 @@ final class Handler implements
             $this->warn($id, 'did not destroy', 'a fatal error interrupted decoding; check memory_limit');
             return true;
         }
-        $this->otherSessions?->forget($id);
+        $this->otherSessions?->forget($id); // the script may write an ID again that it has destroyed itself
         $session = $this->findSession($id) ?? $this->createSession($id);
         try {
             $session->destroy();
@@ -390,16 +390,30 @@ final class Handler implements
     private function readOtherSession(string $id): string|false
     {
         try {
-            return $this->otherSessions()->read($id);
+            return $this->otherSessions()->readAfresh($this->createSession($id))->data;
         } catch (CoatcheckException $exception) {
             Warnings::raiseReadFailure($this->settings->socket, $id, $exception);
             return false;
         }
     }
 
+    private function writeOtherSession(string $id, string $data): void
+    {
+        $others = $this->otherSessions();
+        $session = $others->find($id) ?? $this->createSession($id);
+        $isOwn = $id === session_id();
+        if (!$isOwn) {
+            $others->awaitTurn($session, $data);
+        }
+        if ($others->find($id) === null) {
+            $others->readAfresh($session);
+        }
+        $session->save($data, $isOwn ? $this->findLabel() : null);
+    }
+
     private function otherSessions(): OtherSessions
     {
-        return $this->otherSessions ??= new OtherSessions($this->client, $this->settings->session);
+        return $this->otherSessions ??= new OtherSessions($this->client, $this->settings->session, endsWithRequest: true);
     }
 
     private function checkId(string $id): bool

@@ -8,6 +8,7 @@ use Coatcheck\Client\ManagedSessionHandlerInterface;
 use Coatcheck\Client\SavePath;
 use Coatcheck\Client\SessionLockState;
 use Coatcheck\Client\SessionParams;
+use Coatcheck\Client\SessionWrite;
 use Coatcheck\InvalidArgumentException;
 use Coatcheck\RefusedException;
 
@@ -335,7 +336,7 @@ class DualWriteHandler implements \SessionHandlerInterface, \SessionIdInterface,
     private function copyBeforeDestroy(StoredVersions $versions): void
     {
         try {
-            $this->coatcheck->findSession($versions->id)?->commit((string) $versions->old, release: false);
+            $this->coatcheck->findSession($versions->id)?->commit(new SessionWrite((string) $versions->old, keepsLock: true));
         } catch (RefusedException $rejection) {
             if (!$this->stage->toleratesRejection($rejection->getReason())) {
                 throw $rejection;

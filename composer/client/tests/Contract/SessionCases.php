@@ -6,8 +6,10 @@ namespace Coatcheck\Client\Tests\Contract;
 
 use Coatcheck\BusyException;
 use Coatcheck\Client\ManagedSession;
+use Coatcheck\Client\OtherSessions;
 use Coatcheck\Client\SessionHandle;
 use Coatcheck\Client\SessionOptions;
+use Coatcheck\Client\SessionWrite;
 use Coatcheck\Client\Tests\Support\Thrown;
 use Coatcheck\Client\Token;
 use Coatcheck\RefusedException;
@@ -101,6 +103,26 @@ trait SessionCases
         self::assertSame([SessionHandle::of("$this->name-2")], array_column($this->client->sessions(label: $this->name), 'handle'));
     }
 
+    public function testPageCanWriteAnySessionThatItHasRead(): void
+    {
+        $options = new SessionOptions([]);
+        $others = new OtherSessions($this->client, $options, endsWithRequest: true);
+        $store = function (string $id, string $data) use ($options): void {
+            $visitor = new ManagedSession($this->other, $id, $options);
+            $visitor->open();
+            $visitor->save($data);
+        };
+        foreach (['changed', 'intact', 'third', 'fourth'] as $suffix) {
+            $store("$this->name-$suffix", str_repeat('x', 800_000));
+            $others->readAfresh(new ManagedSession($this->client, "$this->name-$suffix", $options));
+        }
+        $store("$this->name-changed", 'newer');
+        self::assertSame('', $others->find("$this->name-intact")->data());
+        $others->find("$this->name-intact")->save('');
+        self::assertSame('', $this->other->openSession("$this->name-intact")->data);
+        self::assertSame('conflict', Thrown::by(fn () => $others->find("$this->name-changed")->save('stale'), RefusedException::class)->getReason());
+    }
+
     public function testUnlockedWriteIsRejectedOnConflict(): void
     {
         $options = new SessionOptions(['lock_wait' => 0, 'lock_failure' => 'unlocked']);
@@ -108,7 +130,7 @@ trait SessionCases
         $latecomer = new ManagedSession($this->client, $this->name, $options);
         $holder->open();
         $latecomer->open();
-        $holder->commit('first');
-        self::assertSame('conflict', Thrown::by(static fn () => $latecomer->commit('second'), RefusedException::class)->getReason());
+        $holder->commit(new SessionWrite('first'));
+        self::assertSame('conflict', Thrown::by(static fn () => $latecomer->commit(new SessionWrite('second')), RefusedException::class)->getReason());
     }
 }

@@ -8,8 +8,8 @@ use Coatcheck\BusyException;
 use Coatcheck\Client\ClientInterface;
 use Coatcheck\Client\ManagedSession;
 use Coatcheck\Client\ManagedSessionHandlerInterface;
+use Coatcheck\Client\OtherSessions;
 use Coatcheck\Client\Reason;
-use Coatcheck\Client\SessionHistory;
 use Coatcheck\Client\SessionLockState;
 use Coatcheck\Client\SessionOptions;
 use Coatcheck\Client\SessionParams;
@@ -68,7 +68,7 @@ final class CoatcheckSessionHandler implements ManagedSessionHandlerInterface, E
 
     private readonly DestroyedIds $destroyedIds;
     private readonly Regeneration $regeneration;
-    private readonly SessionHistory $history;
+    private readonly OtherSessions $others;
     private readonly SessionLog $log;
     private readonly SessionWriter $writer;
     private readonly StaleCookies $cookies;
@@ -89,7 +89,7 @@ final class CoatcheckSessionHandler implements ManagedSessionHandlerInterface, E
         $this->cookies = new StaleCookies();
         $this->writer = new SessionWriter($options, $payload, $labeler, $this->log, $this->cookies);
         $this->regeneration = new Regeneration($this->sessionClient, $options->waitSeconds, $this->log);
-        $this->history = new SessionHistory($options);
+        $this->others = new OtherSessions($this->sessionClient, $options);
     }
 
     /**
@@ -204,7 +204,7 @@ final class CoatcheckSessionHandler implements ManagedSessionHandlerInterface, E
             return $this->writeRestoredId($id, $data);
         }
         if (!array_key_exists($id, $this->sessions)) {
-            $session = $this->history->find($id);
+            $session = $this->others->find($id);
             return $session === null
                 ? $this->writeUnread($id, $data)
                 : $session->hasBase() && $session->isOwnedByProcess() && $this->commit($session, $data);
@@ -231,13 +231,13 @@ final class CoatcheckSessionHandler implements ManagedSessionHandlerInterface, E
         if ($id === null || !SessionParams::isValidId($id)) {
             return true;
         }
-        $session = $this->sessions[$id] ?? $this->history->find($id) ?? $this->createSession($id);
+        $session = $this->sessions[$id] ?? $this->others->find($id) ?? $this->createSession($id);
         $wasIntact = $session->destroy();
         if ($this->isStoreId($id)) {
             $this->destroyedIds->add($id, $wasIntact);
         }
         if (!array_key_exists($id, $this->sessions) && $this->request->isAbsent()) {
-            $this->history->remember($session);
+            $this->others->remember($session);
         } else {
             $this->sessions[$id] = null;
         }
@@ -308,7 +308,7 @@ final class CoatcheckSessionHandler implements ManagedSessionHandlerInterface, E
      */
     public function findSession(#[\SensitiveParameter] string $id): ManagedSession
     {
-        return $this->sessions[$id] ?? $this->history->find($id) ?? $this->findCreated($id) ?? $this->createSession($id);
+        return $this->sessions[$id] ?? $this->others->find($id) ?? $this->findCreated($id) ?? $this->createSession($id);
     }
 
     /** The daemon removes expired sessions itself. */
@@ -395,10 +395,10 @@ final class CoatcheckSessionHandler implements ManagedSessionHandlerInterface, E
         if (array_key_exists($id, $this->sessions)) {
             $this->sessions[$id] = $session;
         } else {
-            $this->history->remember($session);
+            $this->others->remember($session);
         }
         $locking = match (true) {
-            $this->request->isAbsent() => $this->history->lockingMode(),
+            $this->request->isAbsent() => $this->others->lockingMode(),
             $this->request->usesMergeMode() => SessionOptions::MERGE,
             default => null,
         };
@@ -427,7 +427,7 @@ final class CoatcheckSessionHandler implements ManagedSessionHandlerInterface, E
         unset($this->sessions[$id]);
         $session = $session->isOwnedByProcess() ? $session : $this->createSession($id);
         $staysReadOnly = $isReadOnly && $session->isReadonly();
-        $opened = $this->history->read($session);
+        $opened = $this->others->read($session);
         if ($staysReadOnly) {
             $session->markReadonly();
         }
@@ -438,10 +438,13 @@ final class CoatcheckSessionHandler implements ManagedSessionHandlerInterface, E
     private function commit(ManagedSession $session, string $data): bool
     {
         $kind = match (true) {
-            $this->history->find($session->id) === $session => WriteKind::OutsideRequest,
+            $this->others->find($session->id) === $session => WriteKind::OutsideRequest,
             $session->lockState() === SessionLockState::Released => WriteKind::AfterRelease,
             default => WriteKind::InRequest,
         };
+        if ($kind === WriteKind::OutsideRequest && !$this->request->isAbsent() && $this->request->isOtherVisitor($session->id, $this)) {
+            $this->others->awaitTurn($session, $data);
+        }
         $lock = $this->lockForLateWrite($session, $data);
         try {
             return $this->writer->commit($session, $data, $kind);
@@ -489,8 +492,8 @@ final class CoatcheckSessionHandler implements ManagedSessionHandlerInterface, E
         }
         $isNewId = $this->regeneration->expectsNewId();
         // Several stores can share the handler, so the new ID might be another store's.
-        if ($this->history->rejectsUnknownIds() && (!$isNewId || $this->sessionClient->sessionExists($id, $this->options->prefix))) {
-            return $this->log->reportRejection($id, SessionHistory::createRejection());
+        if ($this->others->rejectsUnknownIds() && (!$isNewId || $this->sessionClient->sessionExists($id, $this->options->prefix))) {
+            return $this->log->reportRejection($id, OtherSessions::createRejection());
         }
         $session = $this->createSession($id);
         $locking = $this->request->usesMergeMode() ? SessionOptions::MERGE : $this->options->locking;
@@ -504,7 +507,7 @@ final class CoatcheckSessionHandler implements ManagedSessionHandlerInterface, E
         }
         $this->regeneration->markWritten();
         if ($isNewId && $this->request->isAbsent()) {
-            $this->history->remember($session);
+            $this->others->remember($session);
         }
         $this->created = $session;
         $this->regeneration->releasePredecessors();

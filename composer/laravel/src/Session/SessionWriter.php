@@ -8,6 +8,7 @@ use Coatcheck\Client\ManagedSession;
 use Coatcheck\Client\Migration\Stage;
 use Coatcheck\Client\Reason;
 use Coatcheck\Client\SessionOptions;
+use Coatcheck\Client\SessionWrite;
 use Coatcheck\Exception as CoatcheckException;
 use Coatcheck\RefusedException;
 
@@ -54,7 +55,7 @@ final class SessionWriter
     public function replace(ManagedSession $session, string $data): void
     {
         $draft = $this->describe($data, $session->data());
-        $session->commit($data, $this->findLabel($draft->attributes), isBookkeeping: $draft->isBookkeeping());
+        $session->commit(new SessionWrite($data, $this->findLabel($draft->attributes), $draft->isBookkeeping()));
     }
 
     /**
@@ -96,10 +97,16 @@ final class SessionWriter
         $validates = $isPrimary && $session->isUnlocked() && !$session->isReadonly() && $draft->attributes !== null;
         $resolution = null;
         $stored = $draft->attributes;
-        $session->commit(
+        $session->commit(new SessionWrite(
             $draft->difference === Difference::None ? $session->data() : $draft->data,
             $this->findLabel($draft->attributes),
             isBookkeeping: $draft->isBookkeeping(),
+            onConflict: match (true) {
+                !$validates => SessionWrite::FOLLOW_LOCKING,
+                // A worker can have read the session long ago, and must not bring it back for good.
+                $kind === WriteKind::OutsideRequest => SessionWrite::VALIDATE,
+                default => SessionWrite::VALIDATE_OR_RECREATE,
+            },
             resolve: function (string $theirs) use ($session, $draft, $kind, $validates, &$resolution, &$stored): ?array {
                 $resolution = $validates ? $this->resolveOverlap($draft, $theirs) : null;
                 $stored = $validates
@@ -109,10 +116,7 @@ final class SessionWriter
             },
             // Flash data that outlasts the request was flashed again, as by a second submission of a form.
             isRewrite: $kind !== WriteKind::OutsideRequest && !$session->isReadonly() && !empty($draft->attributes['_flash']['old']),
-            validates: $validates,
-            // A worker can have read the session long ago, and must not bring it back for good.
-            recreates: $validates && $kind !== WriteKind::OutsideRequest,
-        );
+        ));
         if ($isPrimary && $kind !== WriteKind::OutsideRequest) {
             $stored = $session->isOutdated() ? $this->payload->decode($session->fetchLatest()->data) : $stored;
             if ($stored !== null && ($stored['_token'] ?? null) !== ($draft->attributes['_token'] ?? null)) {

@@ -9,15 +9,16 @@ use Coatcheck\Client\ExceptionFactory;
 use Coatcheck\Client\ManagedSession;
 use Coatcheck\Client\ManagedSessionHandlerInterface;
 use Coatcheck\Client\Migration\Stage;
+use Coatcheck\Client\OtherSessions;
 use Coatcheck\Client\Process;
 use Coatcheck\Client\Reason;
 use Coatcheck\Client\RequestContext;
 use Coatcheck\Client\SessionHandle;
-use Coatcheck\Client\SessionHistory;
 use Coatcheck\Client\SessionLabel;
 use Coatcheck\Client\SessionOpenResult;
 use Coatcheck\Client\SessionOptions;
 use Coatcheck\Client\SessionParams;
+use Coatcheck\Client\SessionWrite;
 use Coatcheck\Exception as CoatcheckException;
 use Coatcheck\InvalidArgumentException;
 use Coatcheck\RefusedException;
@@ -51,7 +52,7 @@ final class CoatcheckSessionHandler extends AbstractSessionHandler implements Ma
 
     private readonly ClientInterface $client;
     private readonly SessionOptions $options;
-    private readonly SessionHistory $history;
+    private readonly OtherSessions $others;
 
     /** The attribute path of the label. If it is empty, the label comes from a firewall's token. */
     private readonly string $labelKey;
@@ -107,7 +108,7 @@ final class CoatcheckSessionHandler extends AbstractSessionHandler implements Ma
         $options['merge_keys'] = self::qualifyMergeKeys($options['merge_keys'] ?? []);
         $this->client = $stage?->adaptClient($client) ?? $client;
         $this->options = new SessionOptions($options, stage: $stage);
-        $this->history = new SessionHistory($this->options);
+        $this->others = new OtherSessions($this->client, $this->options);
     }
 
     public function open($savePath, $sessionName): bool
@@ -156,14 +157,17 @@ final class CoatcheckSessionHandler extends AbstractSessionHandler implements Ma
             return $this->handleRejectedWrite($this->createSession($sessionId), $data, $e);
         }
         $session = $this->findSession($sessionId);
-        $mayBeForgotten = $session === null && $this->history->rejectsUnknownIds();
+        $mayBeForgotten = $session === null && $this->others->rejectsUnknownIds();
         if ($mayBeForgotten && ($this->isOutsideRequest() || $this->belongsToAnotherVisitor($sessionId))) {
-            return $this->handleRejectedWrite($this->createSession($sessionId), $data, SessionHistory::createRejection());
+            return $this->handleRejectedWrite($this->createSession($sessionId), $data, OtherSessions::createRejection());
         }
         $denial = $session?->explainWriteDenial($data);
         if ($denial !== null) {
             $e = ExceptionFactory::create(RefusedException::class, $denial, ['reason' => Reason::READONLY]);
             return $this->handleRejectedWrite($session, $data, $e);
+        }
+        if ($session !== null && !$this->isOutsideRequest() && $this->belongsToAnotherVisitor($sessionId)) {
+            $this->others->awaitTurn($session, $data);
         }
         if ($session?->opened()->isLocked === false && $session->data() !== '') {
             // Bypass the parent's destroy-if-empty, which is unsafe without the lock.
@@ -173,7 +177,7 @@ final class CoatcheckSessionHandler extends AbstractSessionHandler implements Ma
             // The parent's destroy stands in for an empty write, so it must pass the same checks. Commit
             // first, and hold the lock until the session is deleted.
             try {
-                $session->commit('', release: false);
+                $session->commit(new SessionWrite('', keepsLock: true));
             } catch (RefusedException $e) {
                 return $this->handleRejectedWrite($session, '', $e);
             }
@@ -248,7 +252,7 @@ final class CoatcheckSessionHandler extends AbstractSessionHandler implements Ma
     /** @internal */
     public function findSession(#[\SensitiveParameter] string $id): ?ManagedSession
     {
-        return $this->session?->id === $id ? $this->session : $this->history->find($id);
+        return $this->session?->id === $id ? $this->session : $this->others->find($id);
     }
 
     protected function doRead(#[\SensitiveParameter] string $sessionId): string
@@ -317,14 +321,7 @@ final class CoatcheckSessionHandler extends AbstractSessionHandler implements Ma
     /** If locking is off, a write after this read must win, even if the session was destroyed before. */
     private function readWithoutLock(ManagedSession $session): SessionOpenResult
     {
-        if ($this->options->locking !== SessionOptions::UNLOCKED) {
-            return $this->history->read($session);
-        }
-        try {
-            return $session->open();
-        } finally {
-            $this->history->remember($session);
-        }
+        return $this->options->locking === SessionOptions::UNLOCKED ? $this->others->readAfresh($session) : $this->others->read($session);
     }
 
     private function isOutsideRequest(): bool
@@ -350,7 +347,7 @@ final class CoatcheckSessionHandler extends AbstractSessionHandler implements Ma
     /** Returns the session as this process last read it without the lock, or a new one. */
     private function recallSession(#[\SensitiveParameter] string $id): ManagedSession
     {
-        $earlier = $this->history->find($id);
+        $earlier = $this->others->find($id);
         return $earlier?->isOwnedByProcess() ? $earlier : $this->createSession($id);
     }
 

@@ -4,12 +4,14 @@ declare(strict_types=1);
 
 namespace Coatcheck\Symfony\Tests\Session;
 
+use Coatcheck\BusyException;
 use Coatcheck\Client\Tests\Support\CgiRequest;
 use Coatcheck\Client\Tests\Support\Daemon;
 use Coatcheck\Client\Tests\Support\Ini;
 use Coatcheck\Client\Tests\Support\MemoryLogger;
 use Coatcheck\Client\Tests\Support\ServerProcess;
 use Coatcheck\Client\Tests\Support\TestEnvironment;
+use Coatcheck\Client\Tests\Support\Thrown;
 use Coatcheck\Symfony\Session\CoatcheckSessionHandler;
 use Coatcheck\Symfony\Tests\ClientTestTrait;
 use PHPUnit\Framework\TestCase;
@@ -118,6 +120,19 @@ final class OutsideRequestTest extends TestCase
         self::client()->destroySession($this->id, prefix: 'outside');
         self::assertFalse($this->handleRequest($write, 'admin'));
         self::assertFalse(self::client()->sessionExists($this->id, 'outside'));
+    }
+
+    public function testPageWaitsForTheRequestOfAnotherVisitorBeforeItWrites(): void
+    {
+        $this->visit($this->createHandler(), 'first');
+        $visitor = $this->createHandler();
+        $this->handleRequest(fn () => $visitor->read($this->id));
+        $page = $this->createHandler();
+        $this->handleRequest(fn () => $page->read($this->id), 'admin');
+        $write = fn () => $this->handleRequest(fn () => $page->write($this->id, 'notified'), 'admin');
+        Thrown::by($write, BusyException::class);
+        $visitor->close();
+        self::assertTrue($write());
     }
 
     public function testPageLocksOnlyTheSessionThatPhpHasStarted(): void

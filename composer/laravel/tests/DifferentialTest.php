@@ -9,7 +9,7 @@ use Coatcheck\Client\Tests\Support\ChildProcess;
 use Coatcheck\Client\Tests\Support\SpyTransport;
 use Coatcheck\Laravel\Cache\CoatcheckRepository;
 use Coatcheck\Laravel\Cache\CoatcheckStore;
-use Coatcheck\Laravel\Session\Payload;
+use Coatcheck\Laravel\Session\Conflict\Payload;
 use Coatcheck\Laravel\Tests\Support\DifferentialTestCase;
 use Coatcheck\Laravel\Tests\Support\Queue;
 use Coatcheck\Laravel\Tests\Support\TimedJob;

@@ -10,7 +10,7 @@ use Coatcheck\Client\Tests\Support\Thrown;
 use Coatcheck\Client\Transport\TransportInterface;
 use Coatcheck\ConnectionException;
 use Coatcheck\InvalidArgumentException;
-use Coatcheck\Laravel\KeyspaceClaims;
+use Coatcheck\Laravel\Keyspace\KeyspaceClaims;
 use Coatcheck\Laravel\Tests\Support\LaravelTestCase;
 use Coatcheck\RefusedException;
 use Illuminate\Foundation\Application;

@@ -4,8 +4,8 @@ declare(strict_types=1);
 
 namespace Coatcheck\Laravel\Tests;
 
-use Coatcheck\Laravel\Session\Difference;
-use Coatcheck\Laravel\Session\Payload;
+use Coatcheck\Laravel\Session\Conflict\Difference;
+use Coatcheck\Laravel\Session\Conflict\Payload;
 use Illuminate\Encryption\Encrypter;
 use PHPUnit\Framework\Attributes\DataProvider;
 use PHPUnit\Framework\TestCase;

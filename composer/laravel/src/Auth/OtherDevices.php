@@ -5,7 +5,7 @@ declare(strict_types=1);
 namespace Coatcheck\Laravel\Auth;
 
 use Coatcheck\Laravel\Session\CoatcheckSessionHandler;
-use Coatcheck\Laravel\Session\Labeler;
+use Coatcheck\Laravel\Session\Identity\Labeler;
 use Illuminate\Auth\Events\OtherDeviceLogout;
 use Illuminate\Container\Container;
 use Illuminate\Contracts\Config\Repository as Config;

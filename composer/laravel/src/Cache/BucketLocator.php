@@ -6,8 +6,8 @@ namespace Coatcheck\Laravel\Cache;
 
 use Coatcheck\Client\ClientInterface;
 use Coatcheck\InvalidArgumentException;
-use Coatcheck\Laravel\KeyspaceClaims;
-use Coatcheck\Laravel\RedisKeyspace;
+use Coatcheck\Laravel\Keyspace\KeyspaceClaims;
+use Coatcheck\Laravel\Keyspace\RedisKeyspace;
 use Coatcheck\Laravel\Tenancy\Tenancy;
 use Coatcheck\Laravel\Tenancy\Tenant;
 

@@ -6,7 +6,7 @@ namespace Coatcheck\Laravel\Cache;
 
 use Coatcheck\InvalidArgumentException;
 use Coatcheck\Laravel\ClientRegistry;
-use Coatcheck\Laravel\KeyspaceClaims;
+use Coatcheck\Laravel\Keyspace\KeyspaceClaims;
 use Coatcheck\Laravel\Session\RequestTracker;
 use Coatcheck\Laravel\Tenancy\Mode;
 use Coatcheck\Laravel\Tenancy\Tenancy;

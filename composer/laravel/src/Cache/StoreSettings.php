@@ -4,8 +4,8 @@ declare(strict_types=1);
 
 namespace Coatcheck\Laravel\Cache;
 
-use Coatcheck\Laravel\Directories;
-use Coatcheck\Laravel\RedisKeyspace;
+use Coatcheck\Laravel\Keyspace\Directories;
+use Coatcheck\Laravel\Keyspace\RedisKeyspace;
 use Illuminate\Contracts\Config\Repository as Config;
 use Illuminate\Contracts\Foundation\Application;
 

@@ -6,7 +6,7 @@ namespace Coatcheck\Laravel\Console;
 
 use Coatcheck\Exception as CoatcheckException;
 use Coatcheck\Laravel\ClientRegistry;
-use Coatcheck\Laravel\Session\DefaultPrefix;
+use Coatcheck\Laravel\Keyspace\DefaultPrefix;
 use Illuminate\Contracts\Config\Repository as Config;
 
 /**

@@ -6,6 +6,8 @@ namespace Coatcheck\Laravel\Session;
 
 use Coatcheck\Client\Migration\Stage;
 use Coatcheck\InvalidArgumentException;
+use Coatcheck\Laravel\Session\Tracking\TrackedEncryptedStore;
+use Coatcheck\Laravel\Session\Tracking\TrackedStore;
 use Coatcheck\Laravel\Tenancy\Mode;
 use Coatcheck\Laravel\Tenancy\Tenancy;
 use Illuminate\Session\EncryptedStore;

@@ -6,7 +6,7 @@ namespace Coatcheck\Laravel\Session;
 
 use Coatcheck\Client\ClientInterface;
 use Coatcheck\InvalidArgumentException;
-use Coatcheck\Laravel\KeyspaceClaims;
+use Coatcheck\Laravel\Keyspace\KeyspaceClaims;
 use Coatcheck\Laravel\Tenancy\Tenancy;
 
 /**

@@ -9,6 +9,7 @@ use Coatcheck\Client\Migration\Stage;
 use Coatcheck\Client\Reason;
 use Coatcheck\Client\SessionHandle;
 use Coatcheck\Exception as CoatcheckException;
+use Coatcheck\Laravel\Session\Conflict\Resolution;
 use Coatcheck\RefusedException;
 use Psr\Log\LoggerInterface;
 

@@ -10,6 +10,15 @@ use Coatcheck\Client\Reason;
 use Coatcheck\Client\SessionOptions;
 use Coatcheck\Client\SessionWrite;
 use Coatcheck\Exception as CoatcheckException;
+use Coatcheck\Laravel\Session\Conflict\Difference;
+use Coatcheck\Laravel\Session\Conflict\Draft;
+use Coatcheck\Laravel\Session\Conflict\Overlap;
+use Coatcheck\Laravel\Session\Conflict\Payload;
+use Coatcheck\Laravel\Session\Conflict\Resolution;
+use Coatcheck\Laravel\Session\Conflict\Version;
+use Coatcheck\Laravel\Session\Identity\Labeler;
+use Coatcheck\Laravel\Session\Identity\StaleCookies;
+use Coatcheck\Laravel\Session\Tracking\Usage;
 use Coatcheck\RefusedException;
 
 /**

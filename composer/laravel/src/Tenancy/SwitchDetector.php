@@ -5,8 +5,8 @@ declare(strict_types=1);
 namespace Coatcheck\Laravel\Tenancy;
 
 use Coatcheck\Laravel\Cache\CoatcheckStore;
-use Coatcheck\Laravel\Database;
-use Coatcheck\Laravel\Directories;
+use Coatcheck\Laravel\Keyspace\Database;
+use Coatcheck\Laravel\Keyspace\Directories;
 use Illuminate\Cache\RedisStore;
 use Illuminate\Contracts\Config\Repository as Config;
 use Illuminate\Contracts\Foundation\Application;

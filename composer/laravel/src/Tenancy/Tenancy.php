@@ -5,8 +5,8 @@ declare(strict_types=1);
 namespace Coatcheck\Laravel\Tenancy;
 
 use Coatcheck\InvalidArgumentException;
-use Coatcheck\Laravel\RedisKeyspace;
-use Coatcheck\Laravel\Session\DefaultPrefix;
+use Coatcheck\Laravel\Keyspace\DefaultPrefix;
+use Coatcheck\Laravel\Keyspace\RedisKeyspace;
 use Illuminate\Config\Repository;
 use Illuminate\Container\Container;
 use Illuminate\Contracts\Config\Repository as Config;

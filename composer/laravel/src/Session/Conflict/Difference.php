@@ -2,7 +2,7 @@
 
 declare(strict_types=1);
 
-namespace Coatcheck\Laravel\Session;
+namespace Coatcheck\Laravel\Session\Conflict;
 
 /**
  * How two session payloads differ.

@@ -2,8 +2,11 @@
 
 declare(strict_types=1);
 
-namespace Coatcheck\Laravel\Session;
+namespace Coatcheck\Laravel\Session\Conflict;
 
+use Coatcheck\Laravel\Session\Tracking\Footprint;
+use Coatcheck\Laravel\Session\Tracking\KeyPath;
+use Coatcheck\Laravel\Session\Tracking\Usage;
 use Illuminate\Support\Arr;
 
 /**

@@ -2,7 +2,9 @@
 
 declare(strict_types=1);
 
-namespace Coatcheck\Laravel\Session;
+namespace Coatcheck\Laravel\Session\Conflict;
+
+use Coatcheck\Laravel\Session\Tracking\Usage;
 
 /**
  * The data of a write, with what is known about it.

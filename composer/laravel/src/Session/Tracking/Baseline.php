@@ -2,7 +2,10 @@
 
 declare(strict_types=1);
 
-namespace Coatcheck\Laravel\Session;
+namespace Coatcheck\Laravel\Session\Tracking;
+
+use Coatcheck\Laravel\Session\Conflict\Difference;
+use Coatcheck\Laravel\Session\Conflict\Payload;
 
 /**
  * A session as its store has last read or saved it.

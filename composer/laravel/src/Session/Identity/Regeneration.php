@@ -2,7 +2,7 @@
 
 declare(strict_types=1);
 
-namespace Coatcheck\Laravel\Session;
+namespace Coatcheck\Laravel\Session\Identity;
 
 use Coatcheck\Client\ClientInterface;
 use Coatcheck\Client\Duration;
@@ -11,6 +11,7 @@ use Coatcheck\Client\SessionHandle;
 use Coatcheck\Client\SessionLockState;
 use Coatcheck\Client\SessionParams;
 use Coatcheck\Exception as CoatcheckException;
+use Coatcheck\Laravel\Session\SessionLog;
 
 /**
  * Tracks a change of the session ID, from its generation until the new ID is written.

@@ -2,9 +2,8 @@
 
 declare(strict_types=1);
 
-namespace Coatcheck\Laravel\Session;
+namespace Coatcheck\Laravel\Keyspace;
 
-use Coatcheck\Laravel\RedisKeyspace;
 use Illuminate\Contracts\Config\Repository as Config;
 
 /**

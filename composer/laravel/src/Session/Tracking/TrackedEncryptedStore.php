@@ -2,16 +2,16 @@
 
 declare(strict_types=1);
 
-namespace Coatcheck\Laravel\Session;
+namespace Coatcheck\Laravel\Session\Tracking;
 
-use Illuminate\Session\Store;
+use Illuminate\Session\EncryptedStore;
 
 /**
  * @internal
  *
  * @final only by convention, so that applications can mock it
  */
-class TrackedStore extends Store
+class TrackedEncryptedStore extends EncryptedStore
 {
     use TracksUsage;
 }

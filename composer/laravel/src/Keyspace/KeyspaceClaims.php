@@ -2,7 +2,7 @@
 
 declare(strict_types=1);
 
-namespace Coatcheck\Laravel;
+namespace Coatcheck\Laravel\Keyspace;
 
 use Coatcheck\Client\ClientInterface;
 use Coatcheck\Exception as CoatcheckException;

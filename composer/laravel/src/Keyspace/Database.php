@@ -2,7 +2,7 @@
 
 declare(strict_types=1);
 
-namespace Coatcheck\Laravel;
+namespace Coatcheck\Laravel\Keyspace;
 
 use Illuminate\Contracts\Config\Repository as Config;
 use Illuminate\Support\ConfigurationUrlParser;

@@ -2,16 +2,16 @@
 
 declare(strict_types=1);
 
-namespace Coatcheck\Laravel\Session;
+namespace Coatcheck\Laravel\Session\Tracking;
 
-use Illuminate\Session\EncryptedStore;
+use Illuminate\Session\Store;
 
 /**
  * @internal
  *
  * @final only by convention, so that applications can mock it
  */
-class TrackedEncryptedStore extends EncryptedStore
+class TrackedStore extends Store
 {
     use TracksUsage;
 }

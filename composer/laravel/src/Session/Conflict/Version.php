@@ -2,8 +2,9 @@
 
 declare(strict_types=1);
 
-namespace Coatcheck\Laravel\Session;
+namespace Coatcheck\Laravel\Session\Conflict;
 
+use Coatcheck\Laravel\Session\Tracking\Footprint;
 use Illuminate\Support\Arr;
 
 /**

@@ -2,7 +2,9 @@
 
 declare(strict_types=1);
 
-namespace Coatcheck\Laravel\Session;
+namespace Coatcheck\Laravel\Session\Tracking;
+
+use Coatcheck\Laravel\Session\Conflict\Payload;
 
 /**
  * The paths that a session's recent saves have read, set or removed. The data alone does not show that

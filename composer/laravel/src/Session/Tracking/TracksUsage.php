@@ -2,9 +2,14 @@
 
 declare(strict_types=1);
 
-namespace Coatcheck\Laravel\Session;
+namespace Coatcheck\Laravel\Session\Tracking;
 
 use Coatcheck\Client\SessionOptions;
+use Coatcheck\Laravel\Session\CoatcheckSessionHandler;
+use Coatcheck\Laravel\Session\Conflict\Difference;
+use Coatcheck\Laravel\Session\Conflict\Draft;
+use Coatcheck\Laravel\Session\Conflict\Payload;
+use Coatcheck\Laravel\Session\HandlerSelector;
 use Illuminate\Support\Arr;
 
 /**

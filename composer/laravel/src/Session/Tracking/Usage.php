@@ -2,7 +2,7 @@
 
 declare(strict_types=1);
 
-namespace Coatcheck\Laravel\Session;
+namespace Coatcheck\Laravel\Session\Tracking;
 
 /**
  * The key paths that one request has read, written and pushed to.

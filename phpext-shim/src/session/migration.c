@@ -525,8 +525,11 @@ PS_OPEN_FUNC(coatcheck_migration)
 	PS_SET_MOD_DATA(&migration);
 
 	call.save_path = coat_migrates_from_files() ? save_path : NULL;
-	if (coat_call_store(&migration.coatcheck, &call) && migration.stage == COAT_STAGE_TRIAL) {
-		coat_trial_apply(&COAT_G(session)->settings);
+	if (coat_call_store(&migration.coatcheck, &call)) {
+		COAT_G(session)->is_migrating = true;
+		if (migration.stage == COAT_STAGE_TRIAL) {
+			coat_trial_apply(&COAT_G(session)->settings);
+		}
 	}
 	call.save_path = save_path;
 	coat_call_store(&migration.old, &call);

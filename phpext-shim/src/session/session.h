@@ -57,6 +57,7 @@ typedef struct coat_session {
 	bool is_undecoded;  /* a fatal error interrupted decoding, so $_SESSION is incomplete */
 	bool is_successor;  /* this request had read another session before this one */
 	bool is_other;      /* not the session that PHP has open, so signal handlers must not run during its wait */
+	bool is_migrating;  /* a migration compares the outcome of each commit with that of the old store */
 	bool was_ended;     /* the session is missing because of session.end */
 	bool was_rejected;  /* the daemon refused the latest commit */
 	coat_lock_outcome lock;

@@ -397,6 +397,7 @@ typedef struct {
 	const char *conflict_policy;
 	bool releases_lock;
 	bool is_touch;
+	bool is_background; /* the outcome is not needed, so a cluster may respond before it has one */
 	/* Also send what the daemon rarely needs: the data of a touch, or the base of a merge. */
 	bool full_payload;
 } coat_commit;
@@ -411,6 +412,7 @@ static void coat_put_commit(coat_buffer *out, const coat_session *session, const
 	coat_put_int(out, "ttl_ms", coat_ttl_ms(commit->maxlifetime));
 	coat_put_flag(out, "release", commit->releases_lock && session->lock == COAT_LOCK_GRANTED);
 	coat_put_flag(out, "successor", session->is_successor);
+	coat_put_flag(out, "background", commit->is_background);
 	if (session->lock != COAT_LOCK_GRANTED) {
 		coat_put_copy(out, session); /* otherwise it accompanies the token */
 	}
@@ -498,6 +500,15 @@ static bool coat_complete_commit(coat_session *session, coat_commit commit, coat
 	return coat_try_commit(session, &commit, err);
 }
 
+/* The rejection of a touch is ignored. A daemon that has gone may come back as an earlier release. */
+static bool coat_may_commit_in_background(const coat_session *session, const coat_commit *commit)
+{
+	const coat_connection *conn = coat_connection_get(session->settings.socket);
+
+	return commit->is_touch && session->token_active && !session->is_migrating && conn->minor_version >= 2 &&
+	       !coat_is_peer_closed(conn->fd);
+}
+
 static bool coat_execute_commit(coat_session *session, coat_commit commit, coat_error *err)
 {
 	bool stored;
@@ -507,7 +518,12 @@ static bool coat_execute_commit(coat_session *session, coat_commit commit, coat_
 	}
 	commit.is_touch = coat_is_unchanged(session, commit.data);
 	commit.full_payload = commit.is_touch && session->record == COAT_RECORD_MISSING;
+	commit.is_background = coat_may_commit_in_background(session, &commit);
 	stored = coat_try_commit(session, &commit, err);
+	if (commit.is_background && err->kind == COAT_ERROR_PROTOCOL) {
+		commit.is_background = false; /* the daemon was rolled back while the request was in flight */
+		stored = coat_try_commit(session, &commit, err);
+	}
 	if (!stored && err->kind == COAT_ERROR_NONE) {
 		stored = coat_complete_commit(session, commit, err);
 	}

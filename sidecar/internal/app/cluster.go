@@ -173,6 +173,12 @@ func (b *backend) startClusterNode() error {
 			return n.Engine().Drain(ctx)
 		})
 	}
+	b.onStop("background commits", func() error {
+		ctx, cancel := context.WithTimeout(context.Background(), stopTimeout)
+		defer cancel()
+		n.FinishBackgroundCommits(ctx)
+		return nil
+	})
 	b.onStop("read leases", func() error {
 		n.ReturnReadLeases()
 		return nil

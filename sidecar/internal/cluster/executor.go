@@ -1,8 +1,10 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
 	"fmt"
+	"log/slog"
 	"math/bits"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -11,6 +13,7 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/routing"
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 	"github.com/coatcheck/coatcheck/sidecar/internal/contention"
+	"github.com/coatcheck/coatcheck/sidecar/internal/loglimit"
 	"github.com/coatcheck/coatcheck/sidecar/internal/survey"
 	"github.com/coatcheck/coatcheck/sidecar/internal/tenant"
 )
@@ -51,7 +54,12 @@ type CallFunc func(ctx context.Context, to uint64, request []byte) ([]byte, erro
 // A mutation is not executed after its deadline, or after a later attempt or request of its tenant
 // from this node has reached its group, even if its outcome was reported as unknown.
 //
+// A commit that changes none of a session's data may be acknowledged before a quorum has it. This node
+// then repeats it, and its next command on that session waits for the repetition.
+//
 // # Does not guarantee
+//
+// Such a commit is lost if this node fails first.
 //
 // Commands that span groups are not atomic, and listings are not point-in-time snapshots. An atomic
 // command that spans groups fails with [command.ErrCrossGroup].
@@ -68,6 +76,8 @@ type Executor struct {
 	wakeups    wakeRegistry
 	requestIDs requestIDPool
 	attempts   attemptTracker
+	background *backgroundCommits
+	limitedLog *slog.Logger
 }
 
 var _ command.Executor = (*Executor)(nil)
@@ -80,6 +90,7 @@ type ExecutorConfig struct {
 	Call    CallFunc
 	Runtime Runtime
 	Host    Host
+	Log     *slog.Logger // optional
 }
 
 // NewExecutor returns an Executor without routes. The caller must update and tick its Routes, and
@@ -89,6 +100,8 @@ func NewExecutor(cfg ExecutorConfig) *Executor {
 		host: cfg.Host, self: cfg.Self, engine: cfg.Engine, routes: routing.NewTable(cfg.Self, cfg.Runtime.Uptime),
 		call: cfg.Call, runtime: cfg.Runtime, serverName: formatID, metrics: newMetrics(cfg.Host.Metrics),
 	}
+	ex.background = newBackgroundCommits(ex.metrics.backgroundPending)
+	ex.limitedLog = loglimit.Wrap(cmp.Or(cfg.Log, slog.New(slog.DiscardHandler)))
 	ex.attempts.nodeSender = cfg.Sender
 	ex.attempts.initialFence = cfg.Runtime.Uptime() + 1
 	ex.attempts.fences = make(map[uint64]int64)
@@ -119,6 +132,22 @@ func (ex *Executor) Serve(
 
 // Do implements command.Executor. It routes the command according to the operation table.
 func (ex *Executor) Do(ctx context.Context, c command.Command) (command.Result, error) {
+	if confirmed := ex.background.find(c); confirmed != nil {
+		var cancel context.CancelFunc
+		ctx, cancel = ex.runtime.WithDeadline(ctx, ex.deadlineOf(ctx)) // covers the wait and the command
+		defer cancel()
+		if err := ex.awaitConfirmation(ctx, c, confirmed); err != nil {
+			return command.Result{}, err
+		}
+	}
+	if commit, isCommit := c.(*command.SessionCommit); isCommit {
+		switch {
+		case commit.Background && ex.startBackgroundCommit(commit):
+			return command.Result{Applied: true}, nil
+		case isUnlockedTouch(commit):
+			return ex.touchProvisionally(ctx, commit)
+		}
+	}
 	properties := command.PropertiesOf(c)
 	if command.NeedsRequestID(c) {
 		c.Head().RequestID = ex.requestIDs.acquire(ex.runtime)

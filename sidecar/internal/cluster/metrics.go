@@ -9,6 +9,9 @@ type metrics struct {
 	executed, notExecuted, unknown prometheus.Counter // forwarded requests, by outcome
 	requestRetries                 prometheus.Counter
 	wakesSent, wakesDropped        prometheus.Counter
+
+	backgroundCommits *prometheus.CounterVec // by backgroundOutcome
+	backgroundPending prometheus.Gauge
 }
 
 // newMetrics creates the metrics of an Executor and registers them with r, unless it is nil.
@@ -22,6 +25,13 @@ func newMetrics(r prometheus.Registerer) *metrics {
 		Name: "coatcheck_cluster_wakeups_total",
 		Help: "Wakeup notifications for waiters on other nodes, by outcome (sent, dropped).",
 	}, []string{"outcome"})
+	background := factory.NewCounterVec(prometheus.CounterOpts{
+		Name: "coatcheck_cluster_background_commits_total",
+		Help: "Commits of unchanged sessions that need not wait for a quorum, by outcome (committed, rejected, failed, over_limit).",
+	}, []string{"outcome"})
+	for _, outcome := range []backgroundOutcome{outcomeCommitted, outcomeRejected, outcomeFailed, outcomeOverLimit} {
+		background.WithLabelValues(string(outcome))
+	}
 	return &metrics{
 		executed:    forwarded.WithLabelValues("executed"),
 		notExecuted: forwarded.WithLabelValues("not_executed"),
@@ -32,5 +42,15 @@ func newMetrics(r prometheus.Registerer) *metrics {
 		}),
 		wakesSent:    wakes.WithLabelValues("sent"),
 		wakesDropped: wakes.WithLabelValues("dropped"),
+
+		backgroundCommits: background,
+		backgroundPending: factory.NewGauge(prometheus.GaugeOpts{
+			Name: "coatcheck_cluster_background_commits_pending",
+			Help: "Commits of unchanged sessions that this node has acknowledged, and that no quorum has confirmed yet.",
+		}),
 	}
+}
+
+func (m *metrics) countBackground(outcome backgroundOutcome) {
+	m.backgroundCommits.WithLabelValues(string(outcome)).Inc()
 }

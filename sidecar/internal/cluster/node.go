@@ -49,7 +49,7 @@ func NewNode(peers *transport.Cluster, server *replica.Config, host Host, log *s
 	}
 	n.Executor = NewExecutor(ExecutorConfig{
 		Self: peers.Self().ID, Sender: senderID(peers.Self().Name), Engine: engine, Call: peers.Call,
-		Runtime: systemRuntime{}, Host: host,
+		Runtime: systemRuntime{}, Host: host, Log: log,
 	})
 	n.serverName = n.nameOf
 	return n

@@ -128,7 +128,7 @@ func (ex *Executor) executeLocally(ctx context.Context, requester uint64, c comm
 	}
 	defer release()
 	r, future, err := ex.engine.ExecuteYielding(c, command.CallOf(ctx).Yield)
-	if future != nil {
+	if future != nil && !isUnconfirmed(c) {
 		err = ex.awaitCommit(ctx, c, r, future)
 	}
 	ex.updateWaiters(requester, c, r, err)
@@ -233,7 +233,7 @@ func (ex *Executor) serveCommand(ctx context.Context, batch *replica.Batch, from
 		ex.updateWaiters(from, c, r, err)
 		reply(encodeResponse(c, r, err), nil)
 	}
-	if err != nil || future == nil {
+	if err != nil || future == nil || isUnconfirmed(c) {
 		finish(err)
 		return
 	}

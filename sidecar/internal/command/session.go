@@ -48,6 +48,9 @@ type SessionOpenResponse struct {
 	Label []byte `cbor:"8,keyasint,omitzero"`
 	// Ended reports that the session is missing because of EndSessions, and would still exist otherwise.
 	Ended bool `cbor:"9,keyasint,omitzero"`
+	// ExpiresAt is when the session's lifetime ends if Locked is set, and at least Result.Now. It is 0 from
+	// a leader that ignores SessionCommit.KeepLongerTTL.
+	ExpiresAt int64 `cbor:"10,keyasint,omitzero"`
 }
 
 // LockGrant implements Acquirer.
@@ -106,6 +109,18 @@ type SessionCommit struct {
 	Recreate bool `cbor:"20,keyasint,omitzero"`
 	// Replaces is the session that the client has destroyed to go on with this one; see Ending.
 	Replaces Handle `cbor:"30,keyasint,omitzero"`
+
+	// Background lets a cluster's node respond before it has sent the commit. A client sets it if it needs
+	// no outcome, and the lock manager clears it unless the client's lock makes that safe.
+	Background bool `cbor:"-"`
+	// Lease is that of the lock that a Background commit releases.
+	Lease time.Duration `cbor:"-"`
+	// Provisional states that the sender repeats the request until a quorum has it, if the response is
+	// Unconfirmed.
+	Provisional bool `cbor:"31,keyasint,omitzero"`
+	// KeepLongerTTL leaves a later expiry in place. The client has its response already, so that expiry
+	// may be from a request that began afterwards.
+	KeepLongerTTL bool `cbor:"32,keyasint,omitzero"`
 }
 
 // Op implements Command.
@@ -147,6 +162,9 @@ type SessionCommitResponse struct {
 	OverwrittenKeys []string `cbor:"4,keyasint,omitzero"`
 	// Changed means that a touch has found other data than the client read.
 	Changed bool `cbor:"20,keyasint,omitzero"`
+	// Unconfirmed means that a Provisional commit has only extended the lifetime, so that the leader does
+	// not wait for a quorum.
+	Unconfirmed bool `cbor:"21,keyasint,omitzero"`
 	// Concurrent carries a conflicting write from the store's handler to its merge step.
 	Concurrent *ConcurrentWrite `cbor:"-"`
 }

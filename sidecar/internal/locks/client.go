@@ -68,6 +68,7 @@ type heldLock struct {
 	user       string              // the client's session user
 	acquiredAt time.Time
 	lease      time.Duration
+	opened     openedSession // zero for a named lock
 	// request is the request that acquired the lock. Its ID is 0 if Cancel must not release it.
 	request Request
 	// granted is false if the outcome of the acquisition or of its release is unknown. Such a lock
@@ -90,6 +91,10 @@ func (c *Client) Do(ctx context.Context, cmd command.Command) (command.Result, e
 		if !cmd.IgnoresLock() {
 			cmd.Queued = c.locker.hasWaiters(cmd)
 			return c.tryAcquire(ctx, cmd)
+		}
+	case *command.SessionCommit:
+		if cmd.Background {
+			c.checkBackground(cmd)
 		}
 	case *command.LockRenew:
 		c.locker.background.supersede(cmd, cmd.Token)
@@ -214,6 +219,9 @@ func (c *Client) tryAcquire(ctx context.Context, cmd command.Acquirer) (command.
 	}
 	h := newHeldLock(ctx, cmd)
 	h.granted = granted
+	if isSession && granted {
+		h.opened = describeOpened(open, r)
+	}
 	if wasExecuted(err) && cmd.LockGrant().Reacquired {
 		h.request.ID = 0
 	}

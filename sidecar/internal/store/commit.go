@@ -36,7 +36,7 @@ func (sess *session) wasCreatedAfter(revision uint64) bool {
 // changedSince reports whether the session differs from the revision that a client read. An
 // empty session is equivalent to a missing one.
 func (sess *session) changedSince(revision uint64, now int64) bool {
-	return sess.exists(now) && sess.dataRevision != revision && (revision != 0 || len(sess.data) > 0)
+	return sess.exists(now) && sess.dataRevision != revision && (revision != 0 || !phpsession.IsEmpty(sess.data))
 }
 
 // hasConcurrentWrite reports whether the commit has to apply its ConflictPolicy.
@@ -95,8 +95,10 @@ func (sh *shard) writeSession(sess *session, c *command.SessionCommit) command.R
 	sh.dropExpiredData(sess, c.Now)
 	sess = sh.claimSession(sess, &c.Header)
 	sess.protected = isProtected
-	if !sess.isCopy() {
-		sess.expiresAt = saturatingAdd(c.Now, c.TTLMillis)
+	expiresAt := saturatingAdd(c.Now, c.TTLMillis)
+	shortensLifetime := exists && expiresAt < sess.expiresAt
+	if keepsExpiry := sess.isCopy() || (shortensLifetime && c.KeepLongerTTL); !keepsExpiry {
+		sess.expiresAt = expiresAt
 	}
 	sess.imported = false
 	revision := c.Revision
@@ -125,6 +127,7 @@ func (sh *shard) writeSession(sess *session, c *command.SessionCommit) command.R
 		sh.revision = max(sh.revision, c.FencingToken) // the fencing token may predate a restart
 	}
 	c.Response.Revision = revision
+	c.Response.Unconfirmed = c.Provisional && !storesData && !shortensLifetime && importance == Disposable
 	if c.Release && sess.holder.hasToken(c.Token) {
 		c.Response.Released = true
 		sh.setHolder(sess, nil)

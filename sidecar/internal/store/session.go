@@ -277,6 +277,10 @@ func (sh *shard) lockAndRead(sess *session, c *command.SessionOpen) command.Resu
 	sess.holder.revoked = false
 	sh.saveSession(sess, c.Now, Disposable)
 	c.Response.Locked = true
+	c.Response.ExpiresAt = c.Now
+	if r.Found {
+		c.Response.ExpiresAt = max(sess.expiresAt, c.Now)
+	}
 	c.Response.Label = []byte{}
 	if sess.label != nil {
 		c.Response.Label = bytesOf(sess.label.text)

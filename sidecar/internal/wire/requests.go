@@ -141,6 +141,7 @@ type SessionCommitRequest struct {
 	Successor    bool   `wire:"successor"`
 	Bookkeeping  bool   `wire:"bookkeeping"`
 	Recreate     bool   `wire:"recreate"`
+	Background   bool   `wire:"background"`
 }
 
 // SessionLockRequest releases or checks the session lock that Token holds.

@@ -338,7 +338,9 @@ func (sim *simulation) runHistory(ms int64, faults []fault) (violations []string
 	durability := &durabilityWorkload{wantExists: make(map[string]bool), stopped: &stopped}
 	counters := &counterWorkload{stopped: &stopped}
 	order := &orderWorkload{stopped: &stopped}
+	pages := &pageWorkload{stopped: &stopped}
 	for _, node := range clients {
+		pages.startVisitor(node)
 		counters.startClient(node, 1)
 		counters.startClient(node, 3)
 		for i := range 3 {
@@ -387,7 +389,7 @@ func (sim *simulation) runHistory(ms int64, faults []fault) (violations []string
 		next()
 	}
 	violations = slices.Concat(violations, r.verify(), caches.verify(), atomicity.violations, counters.violations,
-		order.violations, expiryViolations())
+		order.violations, pages.violations, expiryViolations())
 	final := make([]int, len(keys))
 	for i, k := range keys {
 		open := &command.SessionOpen{Header: command.ForKey(simKeyspace, []byte(k.name))}

@@ -99,14 +99,21 @@ func (c *lockClient) readSession() {
 func (c *lockClient) commitSession(attempt *lockAttempt, token []byte) {
 	sim := c.node.sim
 	attempt.releasedAt = sim.now
-	attempt.wrote = attempt.read + 1
-	c.node.sendWithRetry(&command.SessionCommit{
+	commit := &command.SessionCommit{
 		Header:    command.ForKey(simKeyspace, []byte(c.key.name)),
 		Guard:     command.Guard{Token: token, FencingToken: attempt.fencingToken},
-		Value:     []byte(strconv.Itoa(attempt.wrote)),
 		TTLMillis: 3_600_000,
 		Release:   true,
-	}, 1500, func(r command.Result, err error) {
+	}
+	if isView := sim.random.IntN(3) == 0; isView {
+		commit.Touch = true
+		commit.Background = true
+		c.node.sendWithRetry(commit, 1500, func(command.Result, error) { c.scheduleAttempt() })
+		return
+	}
+	attempt.wrote = attempt.read + 1
+	commit.Value = []byte(strconv.Itoa(attempt.wrote))
+	c.node.sendWithRetry(commit, 1500, func(r command.Result, err error) {
 		attempt.finishedAt = sim.now
 		attempt.stored = err == nil && r.Status == command.OK
 		attempt.unknown = errors.Is(err, command.ErrOutcomeUnknown)

@@ -68,6 +68,7 @@ func (c *conn) commitCommand(req wire.SessionCommitRequest) (*command.SessionCom
 		Protect:         req.Successor,
 		Bookkeeping:     req.Bookkeeping,
 		Recreate:        req.Recreate,
+		Background:      req.Background,
 		OnConflict:      policy,
 		CreateIfMissing: req.Touch && req.Data != nil,
 		Mergeable:       policy == command.ConflictMerge && len(req.Token) == 0,

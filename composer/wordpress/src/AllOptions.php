@@ -16,64 +16,75 @@ namespace Coatcheck\WordPress;
  */
 final class AllOptions
 {
+    public const KEY = 'alloptions';
+
     /** An entry is a lease, or a revision followed by the encoded options. */
     private const LEASE_PREFIX = "\0";
     private const LEASE_MS = 30_000;
     private const REVISION_BYTES = 16;
 
-    /** @var array<array-key, string> the lease seen at the last miss, indexed by keyspace */
+    /** @var array<array-key, string> the lease seen at the last miss, by site */
     private array $leases = [];
 
-    /** @var array<array-key, string> the revision or lease seen at the last unforced read, by keyspace */
+    /** @var array<array-key, string> the revision or lease seen at the last unforced read, by site */
     private array $revisions = [];
 
     /** The entry that was last read or written. Only one is retained, because they are large. */
     private string $lastEntry = '';
-
-    public static function matches(CacheKey $cacheKey): bool
-    {
-        return $cacheKey->group === 'options' && $cacheKey->key === 'alloptions';
-    }
 
     /**
      * @param bool $force revoke an existing lease instead of sharing it. Core forces a read after
      *     it has changed the database, and the lease's other holders may have read it before that
      * @return string|false|null the encoded options; null on a miss; false if the request failed
      */
-    public function read(CacheKey $cacheKey, bool $force): string|false|null
+    public function read(Keyspace $keyspace, bool $force): string|false|null
     {
-        $stored = ($cacheKey->keyspace->read($cacheKey->group, [$cacheKey->key]) ?? [false])[0];
-        $stored ??= $this->placeLease($cacheKey, ['nx' => true]);
+        $stored = $keyspace->read([self::KEY])[0];
+        $stored ??= $this->placeLease($keyspace, ['nx' => true]);
         if ($force && self::isLease($stored)) {
-            $stored = $this->placeLease($cacheKey, ['ifeq' => $stored]);
+            $stored = $this->placeLease($keyspace, ['ifeq' => $stored]);
         }
         if (!$force) {
-            $this->revisions[$cacheKey->keyspace->name] = self::revisionOf((string) $stored);
+            $this->revisions[$keyspace->site] = self::revisionOf((string) $stored);
         }
         if (is_string($stored) && !self::isLease($stored)) {
             $this->lastEntry = $stored;
             return substr($stored, self::REVISION_BYTES);
         }
         // Without a lease, the bare prefix matches nothing and the next add fails.
-        $this->leases[$cacheKey->keyspace->name] = is_string($stored) ? $stored : self::LEASE_PREFIX;
+        $this->leases[$keyspace->site] = is_string($stored) ? $stored : self::LEASE_PREFIX;
         return $stored === false ? false : null;
     }
 
     /** @return array<string, mixed> the kv.set parameters that add the entry, consuming the lease */
-    public function buildAdd(CacheKey $cacheKey, string $encoded): array
+    public function buildAdd(Keyspace $keyspace, string $encoded): array
     {
-        $lease = $this->leases[$cacheKey->keyspace->name] ?? null;
-        unset($this->leases[$cacheKey->keyspace->name]);
+        $lease = $this->leases[$keyspace->site] ?? null;
+        unset($this->leases[$keyspace->site]);
         return $lease === null
             ? ['value' => self::createEntry($encoded), 'nx' => true]
-            : $this->buildSwap($cacheKey, $lease, $encoded);
+            : $this->buildSwap($keyspace, $lease, $encoded);
+    }
+
+    /**
+     * Prevents the overwrite if it adds an option. Should another request delete that option first, core
+     * leaves the entry as it is, so its revision would not reveal the race.
+     *
+     * @param array<array-key, mixed> $old
+     * @param array<array-key, mixed> $new
+     */
+    public function noteUpdate(Keyspace $keyspace, array $old, array $new): void
+    {
+        if (array_diff_key($new, $old) !== []) {
+            unset($this->revisions[$keyspace->site]);
+        }
     }
 
     /** @return array<string, mixed>|null the kv.set parameters; null if the entry must be deleted */
-    public function buildOverwrite(CacheKey $cacheKey, string $encoded): ?array
+    public function buildOverwrite(Keyspace $keyspace, string $encoded): ?array
     {
-        return $this->lastEntry !== '' && $this->isUnchanged($cacheKey, $this->lastEntry)
-            ? $this->buildSwap($cacheKey, $this->lastEntry, $encoded)
+        return $this->lastEntry !== '' && $this->isUnchanged($keyspace, $this->lastEntry)
+            ? $this->buildSwap($keyspace, $this->lastEntry, $encoded)
             : null;
     }
 
@@ -82,18 +93,18 @@ final class AllOptions
      *
      * @return array{value: string, ifeq: string}
      */
-    private function buildSwap(CacheKey $cacheKey, string $old, string $encoded): array
+    private function buildSwap(Keyspace $keyspace, string $old, string $encoded): array
     {
         $this->lastEntry = self::createEntry($encoded);
-        if ($this->isUnchanged($cacheKey, $old)) {
-            $this->revisions[$cacheKey->keyspace->name] = self::revisionOf($this->lastEntry);
+        if ($this->isUnchanged($keyspace, $old)) {
+            $this->revisions[$keyspace->site] = self::revisionOf($this->lastEntry);
         }
         return ['value' => $this->lastEntry, 'ifeq' => $old];
     }
 
-    private function isUnchanged(CacheKey $cacheKey, string $entry): bool
+    private function isUnchanged(Keyspace $keyspace, string $entry): bool
     {
-        return self::revisionOf($entry) === ($this->revisions[$cacheKey->keyspace->name] ?? null);
+        return self::revisionOf($entry) === ($this->revisions[$keyspace->site] ?? null);
     }
 
     private static function createEntry(string $encoded): string
@@ -110,11 +121,11 @@ final class AllOptions
      * @param array<string, mixed> $condition the kv.set precondition
      * @return string|null the entry's resulting value; null if it is missing or the request failed
      */
-    private function placeLease(CacheKey $cacheKey, array $condition): ?string
+    private function placeLease(Keyspace $keyspace, array $condition): ?string
     {
         $lease = self::LEASE_PREFIX . random_bytes(16);
         $params = ['value' => $lease, 'ttl_ms' => self::LEASE_MS, 'get' => true] + $condition;
-        $response = $cacheKey->keyspace->send([['kv.set', $cacheKey, $params]])[0] ?? null;
+        $response = $keyspace->call('kv.set', self::KEY, $params);
         if (!is_array($response)) {
             return null;
         }

@@ -5,10 +5,11 @@ declare(strict_types=1);
 namespace Coatcheck\WordPress;
 
 /**
- * The value of the option that names a database's cache: "MARK NAME TABLE@TIME...".
+ * The value of the option that names a database's cache: "MARK NAME TABLE@TIME... STORE@0".
  *
  * Every token has TOKEN_BYTES hexadecimal digits, so that one SQL statement can replace the mark
- * and compare the name. The drop-in relies on the mark being first.
+ * and compare the name. The drop-in relies on the mark being first. The store looks like a table
+ * to 0.2.0, which rejects any other field.
  */
 final class CacheRow
 {
@@ -20,6 +21,9 @@ final class CacheRow
     /** The name of the cache whose buckets follow from the settings alone, as all did in 0.1.0. */
     public const ORIGINAL_NAME = '0000000000000000';
 
+    /** Starts the mark of a request that has found the cache in another store. */
+    private const OTHER_STORE_MARK = 'ffffffff';
+
     /** A table that has dropped off the list adds itself again. */
     private const MAX_TABLES = 64;
 
@@ -27,9 +31,14 @@ final class CacheRow
      * @param string $mark a random token asks for a flush
      * @param array<array-key, int> $tables the options tables that have held this row, newest first,
      *     with the Unix time at which each was added
+     * @param string|null $store the only store whose cache is in use; null until a page has named one
      */
-    public function __construct(public readonly string $mark, public readonly string $name, private readonly array $tables = [])
-    {
+    public function __construct(
+        public readonly string $mark,
+        public readonly string $name,
+        public readonly ?string $store,
+        private readonly array $tables = [],
+    ) {
     }
 
     /** Returns null unless the text is a valid row. */
@@ -38,8 +47,10 @@ final class CacheRow
         if (preg_match('/^([0-9a-f]{16}) ([0-9a-f]{16})((?: [0-9a-f]{16}@\d{1,12})+)$/D', (string) $text, $fields) !== 1) {
             return null;
         }
-        preg_match_all('/(\w+)@(\d+)/', $fields[3], $tables);
-        return new self($fields[1], $fields[2], array_combine($tables[1], array_map('intval', $tables[2])));
+        preg_match_all('/(\w+)@(\d+)/', $fields[3], $entries);
+        $times = array_combine($entries[1], array_map('intval', $entries[2]));
+        $store = array_search(0, $times, true);
+        return new self($fields[1], $fields[2], $store === false ? null : (string) $store, array_filter($times));
     }
 
     public static function createToken(): string
@@ -47,9 +58,19 @@ final class CacheRow
         return bin2hex(random_bytes(self::TOKEN_BYTES / 2));
     }
 
+    public static function createOtherStoreMark(): string
+    {
+        return self::OTHER_STORE_MARK . substr(self::createToken(), strlen(self::OTHER_STORE_MARK));
+    }
+
     public static function hashToken(mixed ...$parts): string
     {
         return substr(hash('sha256', implode("\0", $parts)), 0, self::TOKEN_BYTES);
+    }
+
+    public function isMarkedByOtherStore(): bool
+    {
+        return str_starts_with($this->mark, self::OTHER_STORE_MARK);
     }
 
     public function listsTable(string $table): bool
@@ -67,7 +88,12 @@ final class CacheRow
     public function withTable(string $table, ?self $previous): self
     {
         $tables = [$table => time()] + ($previous->tables ?? []);
-        return new self($this->mark, $this->name, array_slice($tables, 0, self::MAX_TABLES, preserve_keys: true));
+        return new self($this->mark, $this->name, $this->store, array_slice($tables, 0, self::MAX_TABLES, preserve_keys: true));
+    }
+
+    public function withStore(string $store, string $mark): self
+    {
+        return new self($mark, $this->name, $store, $this->tables);
     }
 
     public function format(): string
@@ -76,6 +102,6 @@ final class CacheRow
         foreach ($this->tables as $table => $time) {
             $text .= " $table@$time";
         }
-        return $text;
+        return $this->store === null ? $text : "$text $this->store@0";
     }
 }

@@ -4,7 +4,7 @@ declare(strict_types=1);
 
 namespace Coatcheck\WordPress;
 
-use Coatcheck\Client\Transport\TransportInterface;
+use Coatcheck\Client\Process;
 use Coatcheck\Exception as CoatcheckException;
 
 /**
@@ -14,13 +14,22 @@ use Coatcheck\Exception as CoatcheckException;
  * sets the mark, and writes the name that its own server or directory last used, or a new one. So
  * only servers that replicate the row keep sharing a cache.
  *
+ * The row also names one store, that is a daemon or cluster, a tenant and a prefix, since a write
+ * updates no other. A page takes the cache for its own store, with a flush. A command never does, nor
+ * does a store that has just lost it again. Those run uncached, so their writes set the mark.
+ *
  * The records are:
+ * - store, a random token for this store;
+ * - taken, which exists while the store must not take the cache again;
+ * - other-store, which exists for a while after a write in another store has flushed the cache;
  * - server:SERVER and directory:DIRECTORY, the name that each last used;
  * - holder:SERVER:NAME, the table that has that cache. Two servers can report the same identity,
  *   and a renamed table can come back. The table that finds another one here takes a new name;
  * - original, the table that has taken over the entries of 0.1.0;
  * - turn:ROW, the only table that may replace that row;
- * - flushed:NAME:MARK, because a replica shows a mark for some time after it was cleared.
+ * - flushed:NAME:SLOT, a recent mark, because a replica shows it for some time after it was cleared.
+ *
+ * Records cannot be evicted, so no request that can be repeated may leave a new one each time.
  */
 final class CacheSelector
 {
@@ -30,6 +39,10 @@ final class CacheSelector
     /** Every release directory and container leaves a record. Losing one costs at most a cold cache. */
     private const NAME_SECONDS = 30 * 86_400;
     private const FLUSHED_SECONDS = 3600;
+    private const OTHER_STORE_SECONDS = 86_400;
+
+    /** Limits the flushes while two stores compete, and the wait of the one that remains. */
+    private const TAKEN_SECONDS = 60;
 
     /** A proxy or a serverless database can answer from ever new servers, and each would flush. */
     private const MAX_NEW_TABLES = 10;
@@ -38,10 +51,9 @@ final class CacheSelector
     private readonly Records $records;
     private readonly string $directoryKey;
 
-    public function __construct(private readonly Settings $settings, ?TransportInterface $transport = null)
+    public function __construct(private readonly Settings $settings, Channel $channel)
     {
-        $connection = new Connection($settings, $transport, static fn (CoatcheckException $e) => throw $e);
-        $this->records = new Records($connection, $settings->recordsBucket);
+        $this->records = new Records($channel, $settings->recordsBucket);
         // Containers can agree on every name, but not on the device and inode.
         $file = @stat(WP_CONTENT_DIR) ?: ['dev' => 0, 'ino' => 0];
         $databaseHost = defined('DB_HOST') ? constant('DB_HOST') : '';
@@ -67,12 +79,25 @@ final class CacheSelector
     }
 
     /**
-     * Returns the name of the database's cache, which is ready for use.
+     * Returns a message for the administrator if requests in another store have written lately.
+     *
+     * @throws UnusableCacheException|CoatcheckException
+     */
+    public function findWarning(): ?string
+    {
+        return $this->records->read('other-store')[0] === null
+            ? null
+            : 'Within the last day, a host or command that uses another daemon, tenant or prefix has written to this database. '
+                . 'Each such write flushes the cache. ' . OtherStoreException::REMEDY . '.';
+    }
+
+    /**
+     * Returns the database's cache, which is ready for use.
      *
      * @throws UnusableCacheException if the request must do without
      * @throws CoatcheckException if the daemon is unavailable
      */
-    public function select(OptionsTable $options): string
+    public function select(OptionsTable $options): CacheIdentity
     {
         $state = $options->read();
         try {
@@ -84,25 +109,63 @@ final class CacheSelector
         }
     }
 
-    private function selectFor(OptionsTable $options, TableState $state): string
+    private function selectFor(OptionsTable $options, TableState $state): CacheIdentity
     {
         $row = $state->row;
-        [$lastName, $holder] = $this->records->read($this->directoryKey, "holder:$state->server:{$row?->name}");
-        if ($row === null || !$row->listsTable($state->table)) {
-            $row = $this->addTable($options, $state, $this->records->read("server:$state->server")[0] ?? $lastName);
-        } elseif ($holder === null && $this->mayKeepName($row, $state->table)) {
-            $this->recordHolder($state, $row->name);
-        } elseif ($holder !== $state->table) {
-            $row = $this->addTable($options, $state, null);
+        [$lastName, $holder, $store] = $this->records->read($this->directoryKey, "holder:$state->server:{$row?->name}", 'store');
+        $isOwnStore = $store !== null && $store === $row?->store;
+        if ($row?->store !== null && !$isOwnStore && !$this->mayTakeCache($row, $state->table)) {
+            if ($lastName !== null) {
+                $this->records->delete($this->directoryKey); // or a page cache would go on using this store
+            }
+            throw new OtherStoreException($this->settings->dsn);
         }
-        if ($row->mark !== CacheRow::UNMARKED) {
-            $this->flushOnce($row);
-            $options->clearMark($row->mark);
+        $isReady = $isOwnStore && $row?->listsTable($state->table) && $holder === $state->table && $row->mark === CacheRow::UNMARKED;
+        if (!$isReady) {
+            if ($state->isRemembered) {
+                return $this->selectFor($options, $options->read(isExact: true));
+            }
+            // A command may not have the site's socket, so only a page names its store.
+            $store = Process::isCli() ? $row?->store : $store ?? $this->records->claim('store', CacheRow::createToken());
+            $row = $this->updateRow($options, $state, $store, $holder, $lastName);
+            $this->flushIfMarked($options, $row);
         }
         if ($row->name !== $lastName) {
             $this->records->write($this->directoryKey, $row->name, self::NAME_SECONDS);
         }
-        return $row->name;
+        return new CacheIdentity($row->name, $store);
+    }
+
+    /** The row of a copied or restored table has its source's store, which is no competitor. */
+    private function mayTakeCache(CacheRow $row, string $table): bool
+    {
+        return !Process::isCli() && (!$row->listsTable($table) || $this->records->read('taken')[0] === null);
+    }
+
+    /** Makes the row list the table and name the store. */
+    private function updateRow(OptionsTable $options, TableState $state, ?string $store, ?string $holder, ?string $lastName): CacheRow
+    {
+        $row = $state->row;
+        if ($row === null || !$row->listsTable($state->table)) {
+            return $this->addTable($options, $state, $store, $this->records->read("server:$state->server")[0] ?? $lastName);
+        }
+        if ($holder === null && $this->mayKeepName($row, $state->table)) {
+            $this->recordHolder($state, $row->name);
+        } elseif ($holder !== $state->table) {
+            return $this->addTable($options, $state, $store, null);
+        }
+        if ($store === null || $store === $row->store) {
+            return $row;
+        }
+        if ($row->store === null) { // the cache is usable as it is, even if the database is read-only
+            $named = $row->withStore($store, $row->mark);
+            return $this->claimTurn($state) && $options->swapRowAfterMark($state, $named) ? $named : $row;
+        }
+        $this->requireTurn($state);
+        $row = $row->withStore($store, CacheRow::createToken());
+        $options->swapRow($state, $row);
+        $this->records->write('taken', '1', self::TAKEN_SECONDS);
+        return $row;
     }
 
     /** A daemon that has lost its records may have given the original cache to another database. */
@@ -112,7 +175,7 @@ final class CacheSelector
     }
 
     /** @param string|null $name null for a new one */
-    private function addTable(OptionsTable $options, TableState $state, ?string $name): CacheRow
+    private function addTable(OptionsTable $options, TableState $state, ?string $store, ?string $name): CacheRow
     {
         if ($state->row?->countTablesAddedWithin(self::NEW_TABLE_SECONDS) >= self::MAX_NEW_TABLES) {
             throw UnusableCacheException::because(sprintf(
@@ -121,24 +184,35 @@ final class CacheSelector
                 self::NEW_TABLE_SECONDS / 60,
             ));
         }
-        $turn = 'turn:' . CacheRow::hashToken($state->textAfterMark());
-        if ($this->records->claim($turn, $state->table, self::TURN_SECONDS) !== $state->table) {
-            throw UnusableCacheException::because(sprintf(
-                'another database server is changing the option %s. Try again in %d seconds',
-                OptionsTable::OPTION,
-                self::TURN_SECONDS,
-            ));
-        }
+        $this->requireTurn($state);
         $isUpgrade = $state->text === null && $name === null && $this->records->claim('original', $state->table) === $state->table;
+        // A new name is not random, or each request that fails to write the row would leave another holder.
         $row = $isUpgrade
-            ? new CacheRow(CacheRow::UNMARKED, CacheRow::ORIGINAL_NAME)
-            : new CacheRow(CacheRow::createToken(), $name ?? CacheRow::createToken());
+            ? new CacheRow(CacheRow::UNMARKED, CacheRow::ORIGINAL_NAME, $store)
+            : new CacheRow(CacheRow::createToken(), $name ?? CacheRow::hashToken($state->table, $state->textAfterMark()), $store);
         $row = $row->withTable($state->table, $state->row);
         // The holder comes first, or a request that reads the new row would find the previous one.
         $this->records->write("holder:$state->server:$row->name", $state->table, self::NAME_SECONDS);
         $options->swapRow($state, $row);
         $this->records->write("server:$state->server", $row->name, self::NAME_SECONDS);
         return $row;
+    }
+
+    private function claimTurn(TableState $state): bool
+    {
+        $turn = 'turn:' . CacheRow::hashToken($state->textAfterMark());
+        return $this->records->claim($turn, $state->table, self::TURN_SECONDS) === $state->table;
+    }
+
+    private function requireTurn(TableState $state): void
+    {
+        if (!$this->claimTurn($state)) {
+            throw UnusableCacheException::because(sprintf(
+                'another database server is changing the option %s. Try again in %d seconds',
+                OptionsTable::OPTION,
+                self::TURN_SECONDS,
+            ));
+        }
     }
 
     private function recordHolder(TableState $state, string $name): void
@@ -148,12 +222,21 @@ final class CacheSelector
     }
 
     /** Flushes in place, because running requests would keep writing under a previous name. */
-    private function flushOnce(CacheRow $row): void
+    private function flushIfMarked(OptionsTable $options, CacheRow $row): void
     {
-        $key = "flushed:$row->name:$row->mark";
-        if ($this->records->read($key)[0] === null) {
+        if ($row->mark === CacheRow::UNMARKED) {
+            return;
+        }
+        $slot = "flushed:$row->name:" . substr($row->mark, -2);
+        if ($this->records->read($slot)[0] !== $row->mark) {
             $this->records->flushBuckets($this->settings->bucketPrefixOf($row->name));
-            $this->records->write($key, '1', self::FLUSHED_SECONDS);
+            $this->records->write($slot, $row->mark, self::FLUSHED_SECONDS);
+        }
+        if ($row->isMarkedByOtherStore() && $this->records->read('other-store')[0] === null) {
+            $this->records->write('other-store', '1', self::OTHER_STORE_SECONDS);
+        }
+        if ($row->store !== null) { // otherwise, the site's store may be another one, which must see the mark too
+            $options->clearMark($row->mark);
         }
     }
 }

@@ -110,10 +110,21 @@ final class Installation
         try {
             $status += $this->describeDaemon();
             $status['Prefix'] .= " (buckets {$this->findBucketPrefix()}*)";
+            $status += array_filter(['Warning' => $this->findWarning()]);
         } catch (ExceptionInterface | \RuntimeException $e) {
             $status['Error'] = $e->getMessage();
         }
         return $status;
+    }
+
+    /**
+     * Returns a message if requests in another store have flushed the cache lately.
+     *
+     * @throws ExceptionInterface|\RuntimeException if status() reports an error
+     */
+    public function findWarning(): ?string
+    {
+        return $this->createSelector()->findWarning();
     }
 
     /**
@@ -174,14 +185,31 @@ final class Installation
     private function flush(): string
     {
         self::cache()?->flush_runtime();
-        $this->settings->client()->call('kv.flush', ['bucket' => $this->findBucketPrefix(), 'by_prefix' => true]);
-        return 'The cache was flushed.';
+        $options = self::openOptions();
+        try {
+            $cache = $this->createSelector()->select($options);
+            $this->settings->client()->call('kv.flush', ['bucket' => $this->settings->bucketPrefixOf($cache->name), 'by_prefix' => true]);
+            $options->setMark(CacheRow::createToken(), $cache); // in case no page has named the site's store yet
+            return 'The cache was flushed.';
+        } catch (OtherStoreException) {
+            $options->setMark(CacheRow::createOtherStoreMark());
+            return 'The cache is in another store, where the next page flushes it.';
+        }
     }
 
     private function findBucketPrefix(): string
     {
-        $options = OptionsTable::open() ?? throw UnusableCacheException::because('the database is not connected');
-        return $this->settings->bucketPrefixOf((new CacheSelector($this->settings))->select($options));
+        return $this->settings->bucketPrefixOf($this->createSelector()->select(self::openOptions())->name);
+    }
+
+    private function createSelector(): CacheSelector
+    {
+        return new CacheSelector($this->settings, new Channel($this->settings));
+    }
+
+    private static function openOptions(): OptionsTable
+    {
+        return OptionsTable::open() ?? throw UnusableCacheException::because('the database is not connected');
     }
 
     /** Writes a value and reads it back. */

@@ -6,104 +6,276 @@ namespace Coatcheck\WordPress;
 
 use Coatcheck\Client\Client;
 use Coatcheck\Client\Transport\Protocol;
+use Coatcheck\Exception as CoatcheckException;
 
 /**
- * The entries of one site, or of the global groups of a network.
+ * The daemon's entries of one group, for one site or for the whole network.
  *
- * Each group is a bucket that all sites share, and a key starts with the name of its keyspace.
+ * Each group is a bucket that all sites share, and a key starts with its site. Parameters named
+ * $local are the group's entries in the local cache.
  */
-final class Keyspace
+class Keyspace
 {
-    /** The name of the keyspace of global groups, which is the only one on a single site. */
+    /** The site of global groups, and of all groups on a single site. */
     public const SHARED = 'all';
 
     /** Longer keys are hashed. */
     private const MAX_KEY_BYTES = 512;
 
-    /** @param string $name a site ID, or SHARED */
-    public function __construct(public readonly string $name, private readonly Connection $connection)
-    {
+    /** @param string $site a site ID, or SHARED */
+    public function __construct(
+        public readonly string $site,
+        public readonly string $group,
+        private readonly Connection $connection,
+        private readonly Codec $codec,
+    ) {
     }
 
     /**
-     * Reads entries of one group with plain gets, which the near cache can serve.
-     *
-     * @param non-empty-list<array-key> $keys
-     * @return list<string|false|null>|null as returned by Connection::read()
+     * @param non-empty-list<array-key> $keys distinct keys
+     * @param bool $force whether the caller bypasses its local cache
+     * @param array<array-key, mixed> $local
+     * @return array<array-key, array{mixed}|null> by key, the wrapped value, or null on a miss. A
+     *     failed read is omitted
      */
-    public function read(string $group, array $keys): ?array
+    public function load(array $keys, bool $force, array $local): array
     {
-        return $this->connection->read($group, array_map($this->buildStorageKey(...), $keys));
+        return $this->decode(array_combine($keys, $this->read($keys)));
     }
 
     /**
-     * Sends a batch of calls in one round trip.
-     *
-     * @param array<array-key, array{string, CacheKey, array<string, mixed>}> $calls method, key and
-     *     parameters
-     * @param bool $isIdempotent see Connection::send()
-     * @return array<array-key, mixed>|null responses, as returned by Connection::send()
+     * @param array<array-key, mixed> $values
+     * @param int $ttlMs 0 for no expiry
+     * @param array<array-key, mixed> $local
+     * @return array<array-key, WriteOutcome>
      */
-    public function send(array $calls, bool $isIdempotent = true): ?array
+    public function write(WriteMode $mode, array $values, int $ttlMs, array $local): array
     {
-        $requests = [];
-        foreach ($calls as $id => [$method, $cacheKey, $params]) {
-            $params['key'] = $this->buildStorageKey($cacheKey->key);
-            $params['bucket'] = $this->connection->bucketOf($cacheKey->group);
-            $requests[$id] = [$method, $params];
+        $outcomes = $mode === WriteMode::Add ? $this->declineStillCached(array_keys(array_intersect_key($values, $local))) : [];
+        $calls = [];
+        foreach (array_diff_key($values, $outcomes) as $key => $value) {
+            $encoded = $this->codec->encode($value);
+            // A value that cannot be serialized stays local, and invalidates the one that it overwrites.
+            $calls[$key] = $encoded === null
+                ? [$mode === WriteMode::Add ? 'kv.exists' : 'kv.del', []]
+                : $this->buildSet($mode, $key, ['value' => $encoded] + ($ttlMs === 0 ? [] : ['ttl_ms' => $ttlMs]));
         }
-        return $requests === [] ? [] : $this->connection->send($requests, $isIdempotent);
+        $responses = $this->overwrite($calls) ?? $this->send($calls);
+        foreach (array_keys($calls) as $key) {
+            $outcomes[$key] = $this->finishWrite($mode, $key, $responses[$key] ?? null);
+            WriteWatcher::current()?->transactions->open()?->noteWrite($this, $key, $mode, $outcomes[$key], $ttlMs);
+        }
+        return $outcomes;
     }
 
     /**
-     * Deletes keys of one group, in one kv.mdel if possible. Should that be rejected, they are sent separately.
+     * Deletes keys in one kv.mdel if possible. Should that be rejected, they are sent separately.
      *
-     * @param array<array-key, CacheKey> $cacheKeys
+     * @param list<array-key> $keys distinct keys
      * @return array<array-key, bool>|null whether each existed, or null without a daemon
      */
-    public function delete(string $group, array $cacheKeys): ?array
+    public function delete(array $keys): ?array
     {
-        if (count($cacheKeys) > 1 && count($cacheKeys) <= Client::MAX_KEYS && $this->connection->supports(Protocol::SINCE_0_2)) {
-            $keys = array_map($this->buildStorageKey(...), array_column($cacheKeys, 'key'));
-            $response = $this->connection->send([['kv.mdel', ['bucket' => $this->connection->bucketOf($group), 'keys' => $keys]]])[0] ?? null;
+        $this->noteInvalidations($keys);
+        if (count($keys) > 1 && count($keys) <= Client::MAX_KEYS && $this->connection->supports(Protocol::SINCE_0_2)) {
+            $response = $this->connection->send([['kv.mdel', $this->locateAll($keys)]])[0] ?? null;
             if (is_array($response)) {
-                return array_combine(array_keys($cacheKeys), $response);
+                return array_combine($keys, $response);
             }
         }
-        $responses = $this->send(array_map(static fn (CacheKey $cacheKey) => ['kv.del', $cacheKey, []], $cacheKeys));
+        $responses = $this->send(array_fill_keys($keys, ['kv.del', []]));
         return $responses === null ? null : array_map(static fn (mixed $response) => $response === 1, $responses);
     }
 
     /**
-     * Like send(), for unconditional writes to one group with the same TTL. If all are sets, they are
-     * sent as one kv.mset. Should that be rejected, they are sent separately to learn which failed.
-     *
-     * @param array<array-key, array{string, CacheKey, array<string, mixed>}> $calls
-     * @return array<array-key, mixed>|null
+     * @return int|float|false|null the new value; false if the key does not exist, or if a restart
+     *     has left the outcome unknown; null if the daemon is unavailable
      */
-    public function overwrite(array $calls): ?array
+    public function increment(int|string $key, int $offset): int|float|false|null
     {
-        $fitsOneRequest = count($calls) <= Client::MAX_KEYS;
-        if (count($calls) < 2 || !$fitsOneRequest || array_unique(array_column($calls, 0)) !== ['kv.set']) {
-            return $this->send($calls);
+        $responses = $this->send([$key => ['kv.incr_by', ['delta' => $offset, 'missing' => 'fail', 'floor' => 0]]], isIdempotent: false);
+        if ($responses === null || !$responses[$key] instanceof CoatcheckException) {
+            return $responses === null ? null : $responses[$key] ?? false;
         }
-        $cacheKeys = array_column($calls, 1);
-        $params = array_column($calls, 2);
-        $batch = [
-            'bucket' => $this->connection->bucketOf($cacheKeys[0]->group),
-            'keys' => array_map($this->buildStorageKey(...), array_column($cacheKeys, 'key')),
-            'values' => array_column($params, 'value'),
-            'ttl_ms' => $params[0]['ttl_ms'] ?? 0,
-        ];
-        return match ($this->connection->send([['kv.mset', $batch]])) {
+        if ($responses[$key]->isOutcomeUnknown()) {
+            return false;
+        }
+        // The daemon increments only integers. Fall back to compare-and-swap for other types.
+        do {
+            [$raw] = $this->read([$key]);
+            $value = is_string($raw) ? $this->codec->decode($raw) : null;
+            if ($value === null) {
+                return $this->connection->isAvailable() ? false : null;
+            }
+            $new = self::sum($value[0], $offset);
+            $params = ['value' => (string) $this->codec->encode($new), 'ifeq' => $raw, 'keepttl' => true];
+            $isSet = $this->send([$key => ['kv.set', $params]], isIdempotent: false)[$key] ?? null;
+        } while ($isSet === false);
+        return match ($isSet) {
+            true => $new,
             null => null,
-            [true] => array_fill_keys(array_keys($calls), true),
-            default => $this->send($calls),
+            default => false,
         };
+    }
+
+    /** Adds like WordPress core: non-numeric values count as 0, and the result is clamped at 0. */
+    public static function sum(mixed $value, int $offset): int|float
+    {
+        $sum = (is_numeric($value) ? $value : 0) + $offset;
+        return $sum < 0 ? 0 : $sum;
+    }
+
+    /**
+     * Reads encoded entries with plain gets, which the near cache can serve.
+     *
+     * @param non-empty-list<array-key> $keys
+     * @return non-empty-list<string|false|null> with null for a miss, and false for a failed read
+     */
+    public function read(array $keys): array
+    {
+        /** @var non-empty-list<string|false|null> */
+        return $this->connection->read($this->group, array_map($this->buildStorageKey(...), $keys)) ?? array_fill(0, count($keys), false);
+    }
+
+    /**
+     * @param array<string, mixed> $params
+     * @return mixed the response, or the exception that has rejected the call; null without a daemon
+     */
+    public function call(string $method, int|string $key, array $params = []): mixed
+    {
+        return $this->send([$key => [$method, $params]])[$key] ?? null;
+    }
+
+    /**
+     * @param non-empty-list<array-key> $keys
+     * @return list<array{string, array<string, mixed>}> calls for Connection::send()
+     */
+    public function buildDeletes(array $keys): array
+    {
+        return array_map(fn (array $chunk) => ['kv.del', $this->locateAll($chunk)], array_chunk($keys, Client::MAX_KEYS));
+    }
+
+    /**
+     * @param array<array-key, string|false|null> $entries by key, as read() returns them
+     * @return array<array-key, array{mixed}|null> as returned by load()
+     */
+    protected function decode(array $entries): array
+    {
+        $values = [];
+        foreach ($entries as $key => $raw) {
+            if ($raw === false) {
+                continue;
+            }
+            $values[$key] = $raw === null ? null : $this->codec->decode($raw);
+            if ($raw !== null && $values[$key] === null) {
+                $this->deleteCorrupt($key, $raw);
+            }
+        }
+        return $values;
+    }
+
+    /** A corrupt entry would block every add. */
+    protected function deleteCorrupt(int|string $key, string $raw): void
+    {
+        $this->call('kv.del_if_eq', $key, ['value' => $raw]);
+    }
+
+    /**
+     * Declines the adds of keys that the daemon holds. Core adds such keys again on every page, and a
+     * read can reject them without leaving the host.
+     *
+     * @param list<array-key> $keys those that the local cache holds
+     * @return array<array-key, WriteOutcome>
+     */
+    protected function declineStillCached(array $keys): array
+    {
+        $cached = $keys === [] ? [] : array_filter(array_combine($keys, $this->read($keys)), 'is_string');
+        return array_fill_keys(array_keys($cached), WriteOutcome::Declined);
+    }
+
+    /**
+     * @param array{value: string, ttl_ms?: int} $params
+     * @return array{string, array<string, mixed>} the method and its parameters
+     */
+    protected function buildSet(WriteMode $mode, int|string $key, array $params): array
+    {
+        return ['kv.set', $params + $mode->toParams()];
+    }
+
+    /** @param list<array-key> $keys entries that an open transaction must delete again at its end */
+    protected function noteInvalidations(array $keys): void
+    {
+        WriteWatcher::current()?->transactions->open()?->noteDeletes($this, $keys);
+    }
+
+    /**
+     * @param bool|int|CoatcheckException|null $response whether kv.set wrote, or how many keys
+     *     kv.del or kv.exists found; null if the daemon is unavailable
+     */
+    private function finishWrite(WriteMode $mode, int|string $key, mixed $response): WriteOutcome
+    {
+        $hasFailed = $response instanceof CoatcheckException;
+        if ($hasFailed) {
+            $this->connection->logOnce($response->getMessage());
+        }
+        $leavesOldValue = $hasFailed ? $mode !== WriteMode::Add : $response === false && $mode === WriteMode::Set;
+        if ($leavesOldValue) {
+            $this->call('kv.del', $key);
+        }
+        return match (true) {
+            $hasFailed => WriteOutcome::Failed,
+            $response === true => WriteOutcome::Stored,
+            $response === null, $mode === WriteMode::Set => WriteOutcome::Local,
+            $mode === WriteMode::Add => $response === 0 ? WriteOutcome::Local : WriteOutcome::Declined,
+            default => $response === 1 ? WriteOutcome::Stored : WriteOutcome::Declined,
+        };
+    }
+
+    /**
+     * Sends unconditional sets with the same TTL as one kv.mset.
+     *
+     * @param array<array-key, array{string, array<string, mixed>}> $calls by key
+     * @return array<array-key, true>|null null if the calls must be sent separately, also to learn which failed
+     */
+    private function overwrite(array $calls): ?array
+    {
+        if (count($calls) < 2 || count($calls) > Client::MAX_KEYS) {
+            return null;
+        }
+        foreach ($calls as [$method, $params]) {
+            if ($method !== 'kv.set' || array_diff_key($params, ['value' => true, 'ttl_ms' => true]) !== []) {
+                return null;
+            }
+        }
+        $params = array_column($calls, 1);
+        $batch = $this->locateAll(array_keys($calls)) + ['values' => array_column($params, 'value'), 'ttl_ms' => $params[0]['ttl_ms'] ?? 0];
+        return $this->connection->send([['kv.mset', $batch]]) === [true] ? array_fill_keys(array_keys($calls), true) : null;
+    }
+
+    /**
+     * @param array<array-key, array{string, array<string, mixed>}> $calls by key, the method and its parameters
+     * @return array<array-key, mixed>|null as returned by Connection::send()
+     */
+    private function send(array $calls, bool $isIdempotent = true): ?array
+    {
+        $bucket = $this->connection->bucketOf($this->group);
+        foreach ($calls as $key => [$method, $params]) {
+            $calls[$key] = [$method, $params + ['key' => $this->buildStorageKey($key), 'bucket' => $bucket]];
+        }
+        return $calls === [] ? [] : $this->connection->send($calls, $isIdempotent);
+    }
+
+    /**
+     * @param list<array-key> $keys
+     * @return array{bucket: string, keys: list<string>}
+     */
+    private function locateAll(array $keys): array
+    {
+        return ['bucket' => $this->connection->bucketOf($this->group), 'keys' => array_map($this->buildStorageKey(...), $keys)];
     }
 
     private function buildStorageKey(int|string $key): string
     {
-        return "$this->name:" . Connection::shorten((string) $key, self::MAX_KEY_BYTES);
+        return "$this->site:" . Connection::shorten((string) $key, self::MAX_KEY_BYTES);
     }
 }

@@ -17,9 +17,6 @@ namespace Coatcheck\WordPress;
  */
 final class NotOptions
 {
-    /** The groups in which core caches options. */
-    public const GROUPS = ['options' => true, 'site-options' => true];
-
     private const KEY = 'notoptions';
     private const REVISION_BYTES = 16;
 
@@ -30,19 +27,35 @@ final class NotOptions
      */
     private array $snapshots = [];
 
-    public static function matches(CacheKey $cacheKey): bool
+    public static function isList(Keyspace $keyspace, int|string $key): bool
     {
-        return self::locate($cacheKey)[1] === self::KEY;
+        return self::findList($keyspace, $key) === $key;
+    }
+
+    /** Returns the key of an option's list, if it has one. */
+    public static function findList(Keyspace $keyspace, int|string $key): ?string
+    {
+        if ($keyspace->group === 'options') {
+            return self::KEY;
+        }
+        $network = strstr((string) $key, ':', before_needle: true);
+        return $network === false ? null : "$network:" . self::KEY;
+    }
+
+    /** Returns the name under which its list has an option. */
+    public static function nameOf(Keyspace $keyspace, int|string $key): string
+    {
+        return $keyspace->group === 'options' ? (string) $key : explode(':', (string) $key, 2)[1] ?? '';
     }
 
     /** @return string|false|null the serialized list; null on a miss; false if the request failed */
-    public function read(CacheKey $list): string|false|null
+    public function read(Keyspace $keyspace, string $list): string|false|null
     {
-        $raw = ($list->keyspace->read($list->group, [$list->key]) ?? [false])[0];
+        $raw = $keyspace->read([$list])[0];
         $names = self::parse($raw);
-        $previous = $this->snapshots[self::identify($list)] ?? null;
-        $this->snapshots[self::identify($list)] = [
-            'raw' => $names === null && $raw !== false ? $this->swap($list, $raw, []) : $raw,
+        $previous = $this->snapshots[self::identify($keyspace, $list)] ?? null;
+        $this->snapshots[self::identify($keyspace, $list)] = [
+            'raw' => $names === null && $raw !== false ? $this->swap($keyspace, $list, $raw, []) : $raw,
             'names' => $names ?? [],
             'missed' => $previous !== null && $previous['raw'] === $raw ? $previous['missed'] : [],
         ];
@@ -52,82 +65,50 @@ final class NotOptions
         return substr($raw, self::REVISION_BYTES);
     }
 
-    /** @return list<string> the key of the option's list, if it has one */
-    public static function findListKeys(CacheKey $option): array
-    {
-        [$list] = self::locate($option);
-        return $list === null ? [] : [$list->key];
-    }
-
     /** Notes a cache miss, after which core looks for the option in the database. */
-    public function noteMiss(CacheKey $cacheKey): void
+    public function noteMiss(Keyspace $keyspace, int|string $key): void
     {
-        [$list, $name] = self::locate($cacheKey);
-        if ($list !== null && isset($this->snapshots[self::identify($list)])) {
-            $this->snapshots[self::identify($list)]['missed'][$name] = true;
+        $list = self::findList($keyspace, $key);
+        if ($list !== null && isset($this->snapshots[self::identify($keyspace, $list)])) {
+            $this->snapshots[self::identify($keyspace, $list)]['missed'][self::nameOf($keyspace, $key)] = true;
         }
     }
 
     /** Stores the difference between the request's list and its snapshot, where that is safe. */
-    public function write(CacheKey $list, mixed $names): void
+    public function write(Keyspace $keyspace, string $list, mixed $names): void
     {
-        $id = self::identify($list);
+        $id = self::identify($keyspace, $list);
         if (!isset($this->snapshots[$id]) || !is_array($names)) {
-            $list->keyspace->send([['kv.del', $list, []]]);
+            $keyspace->call('kv.del', $list);
             return;
         }
-        $this->remove($list, array_diff_key($this->snapshots[$id]['names'], $names));
+        $this->remove($keyspace, $list, array_diff_key($this->snapshots[$id]['names'], $names));
         ['raw' => $raw, 'names' => $listed, 'missed' => $missed] = $this->snapshots[$id];
         $added = array_intersect_key($missed, $names);
         if ($added !== [] && is_string($raw)) {
             $this->snapshots[$id] = [
-                'raw' => $this->swap($list, $raw, $listed + $added),
+                'raw' => $this->swap($keyspace, $list, $raw, $listed + $added),
                 'names' => $listed + $added,
                 'missed' => array_diff_key($missed, $added),
             ];
         }
     }
 
-    /**
-     * Removes the options that were just overwritten or invalidated from their lists.
-     *
-     * @param array<array-key, CacheKey> $cacheKeys keys that all belong to one group
-     * @param array<array-key, mixed> $values the values that were written, indexed like $cacheKeys
-     */
-    public function noteWrites(array $cacheKeys, array $values = []): void
-    {
-        $lists = [];
-        $names = [];
-        foreach ($cacheKeys as $key => $cacheKey) {
-            [$list, $name] = self::locate($cacheKey);
-            if ($list === null || $name === self::KEY) {
-                continue;
-            }
-            $lists[$list->key] = $list;
-            $names[$list->key] ??= [];
-            /** @psalm-suppress InvalidArrayOffset $name is null only if $list is */
-            $names[$list->key] += AllOptions::matches($cacheKey) ? (array) ($values[$key] ?? []) : [$name => true];
-        }
-        foreach ($lists as $list) {
-            $this->remove($list, $names[$list->key]);
-        }
-    }
-
     /** @param array<array-key, mixed> $names indexed by option name */
-    private function remove(CacheKey $list, array $names): void
+    public function remove(Keyspace $keyspace, string $list, array $names): void
     {
         if ($names === []) {
             return;
         }
-        $raw = $list->keyspace->send([['kv.get', $list, []]])[0] ?? null;
+        $raw = $keyspace->call('kv.get', $list);
         $new = null;
         if (is_string($raw)) {
-            $new = $this->swap($list, $raw, array_diff_key(self::parse($raw) ?? [], $names));
+            $new = $this->swap($keyspace, $list, $raw, array_diff_key(self::parse($raw) ?? [], $names));
             if ($new === null) {
-                $list->keyspace->send([['kv.del', $list, []]]);
+                $keyspace->call('kv.del', $list);
             }
         }
-        $id = self::identify($list);
+        $id = self::identify($keyspace, $list);
         if (isset($this->snapshots[$id])) {
             $this->snapshots[$id] = [
                 'raw' => $this->snapshots[$id]['raw'] === $raw ? $new : null,
@@ -143,11 +124,11 @@ final class NotOptions
      * @param array<array-key, mixed> $names
      * @return string|null the new entry; null if it was not stored
      */
-    private function swap(CacheKey $list, ?string $old, array $names): ?string
+    private function swap(Keyspace $keyspace, string $list, ?string $old, array $names): ?string
     {
         $new = random_bytes(self::REVISION_BYTES) . serialize($names);
         $params = ['value' => $new] + ($old === null ? ['nx' => true] : ['ifeq' => $old]);
-        return ($list->keyspace->send([['kv.set', $list, $params]])[0] ?? null) === true ? $new : null;
+        return $keyspace->call('kv.set', $list, $params) === true ? $new : null;
     }
 
     /** @return array<array-key, mixed>|null null unless $raw is a valid entry */
@@ -157,21 +138,8 @@ final class NotOptions
         return is_array($names) ? $names : null;
     }
 
-    /** @return array{CacheKey, string}|array{null, null} the list and name, if the key is an option */
-    private static function locate(CacheKey $cacheKey): array
+    private static function identify(Keyspace $keyspace, string $list): string
     {
-        if ($cacheKey->group === 'options') {
-            return [new CacheKey($cacheKey->keyspace, 'options', self::KEY), $cacheKey->key];
-        }
-        if ($cacheKey->group === 'site-options' && str_contains($cacheKey->key, ':')) {
-            [$network, $name] = explode(':', $cacheKey->key, 2);
-            return [new CacheKey($cacheKey->keyspace, 'site-options', "$network:" . self::KEY), $name];
-        }
-        return [null, null];
-    }
-
-    private static function identify(CacheKey $list): string
-    {
-        return "{$list->keyspace->name}:$list->key";
+        return "$keyspace->site:$list";
     }
 }

@@ -4,8 +4,6 @@ declare(strict_types=1);
 
 namespace Coatcheck\WordPress;
 
-use Coatcheck\Exception as CoatcheckException;
-
 // phpcs:disable PSR1.Methods.CamelCapsMethodName -- must match WP_Object_Cache
 
 /**
@@ -18,6 +16,7 @@ use Coatcheck\Exception as CoatcheckException;
  * - Concurrent updates of autoloaded options do not undo each other (see AllOptions).
  * - A request cannot cache an option as missing while another creates it (see NotOptions).
  * - It holds only values of this database, and is flushed after a missed write (see CacheSelector).
+ * - A transaction leaves no stale entry behind, however it ends (see Transaction).
  * - A flush applies to all sites of a network, and to no other installation or group.
  * - If the daemon stays unavailable, the request fails. In graceful mode, it continues with its
  *   local cache instead (see Connection).
@@ -70,9 +69,6 @@ final class ObjectCache
     /** @var array<array-key, true> */
     private array $nonPersistentGroups = [];
 
-    /** @var array<array-key, Keyspace> indexed by name */
-    private array $keyspaces = [];
-
     private readonly Connection $connection;
     private readonly AllOptions $allOptions;
     private readonly NotOptions $notOptions;
@@ -124,13 +120,13 @@ final class ObjectCache
     {
         return function_exists('wp_suspend_cache_addition') && wp_suspend_cache_addition()
             ? array_fill_keys(array_keys($data), false)
-            : $this->store('nx', $data, $group, (int) $expire);
+            : $this->store(WriteMode::Add, $data, $group, (int) $expire);
     }
 
     /** Stores a value only if the key exists. */
     public function replace(mixed $key, mixed $data, mixed $group = 'default', mixed $expire = 0): bool
     {
-        return $this->validateKey($key, __FUNCTION__) && $this->store('xx', [$key => $data], $group, (int) $expire)[$key];
+        return $this->validateKey($key, __FUNCTION__) && $this->store(WriteMode::Replace, [$key => $data], $group, (int) $expire)[$key];
     }
 
     public function set(mixed $key, mixed $data, mixed $group = 'default', mixed $expire = 0): bool
@@ -144,7 +140,7 @@ final class ObjectCache
      */
     public function set_multiple(array $data, mixed $group = '', mixed $expire = 0): array
     {
-        return $this->store('', $data, $group, (int) $expire);
+        return $this->store(WriteMode::Set, $data, $group, (int) $expire);
     }
 
     /**
@@ -204,19 +200,12 @@ final class ObjectCache
         foreach ($keys as $key) {
             $deleted[$key ?? ''] = false;
         }
-        $cacheKeys = $this->qualifyKeys($keys, $group, 'delete');
-        foreach (array_keys($cacheKeys) as $key) {
+        $keys = array_keys(array_flip(array_filter($keys, fn (mixed $key): bool => $this->validateKey($key, 'delete'))));
+        foreach ($keys as $key) {
             $deleted[$key] = $this->has($group, $key);
             unset($this->cache[$group][$key]);
         }
-        if (!$this->isPersistent($group)) {
-            return $deleted;
-        }
-        $deleted = array_replace($deleted, $this->keyspaceFor($group)->delete($group, $cacheKeys) ?? []);
-        if (isset(NotOptions::GROUPS[$group])) {
-            $this->notOptions->noteWrites($cacheKeys);
-        }
-        return $deleted;
+        return $this->isPersistent($group) ? array_replace($deleted, $this->keyspaceFor($group)->delete($keys) ?? []) : $deleted;
     }
 
     /** @return int|float|false the new value, clamped at 0; false if the key does not exist */
@@ -227,11 +216,9 @@ final class ObjectCache
             return false;
         }
         $offset = (int) $offset;
-        $new = $this->isPersistent($group)
-            ? $this->incrementInDaemon(new CacheKey($this->keyspaceFor($group), $group, $key), $offset)
-            : null;
+        $new = $this->isPersistent($group) ? $this->keyspaceFor($group)->increment($key, $offset) : null;
         if ($new === null && $this->has($group, $key)) {
-            $new = self::sum($this->cache[$group][$key], $offset);
+            $new = Keyspace::sum($this->cache[$group][$key], $offset);
         }
         if ($new === null || $new === false) {
             unset($this->cache[$group][$key]);
@@ -254,7 +241,7 @@ final class ObjectCache
     public function flush(): bool
     {
         $this->flush_runtime();
-        return $this->connection->flush();
+        return $this->flushDaemon(null);
     }
 
     /** Clears the local cache and resets the circuit breaker. */
@@ -269,11 +256,57 @@ final class ObjectCache
     public function flush_group(mixed $group): bool
     {
         $group = self::normalizeGroup($group);
-        unset($this->cache[$group]);
-        foreach (array_keys($this->cache[self::OTHER_SITES] ?? []) as $site) {
-            unset($this->cache[self::OTHER_SITES][$site][$group]);
+        $this->forgetGroup($group);
+        return !$this->isPersistent($group) || $this->flushDaemon($group);
+    }
+
+    /**
+     * Deletes entries locally and in the daemon, unnoticed by the open transaction.
+     *
+     * @internal
+     */
+    public function invalidate(StaleEntries $stale): void
+    {
+        $this->forget($stale);
+        $calls = [];
+        foreach ($stale->keys as $site => $groups) {
+            foreach (array_filter($groups) as $group => $keys) {
+                array_push($calls, ...$this->keyspaceFor((string) $group, (string) $site)->buildDeletes(array_keys($keys)));
+            }
         }
-        return !$this->isPersistent($group) || $this->connection->flushGroup($group);
+        if ($calls !== []) {
+            $this->connection->send($calls);
+        }
+        foreach ($stale->flushes as $group) {
+            $this->connection->flush($group);
+        }
+    }
+
+    /**
+     * Removes entries from the local cache.
+     *
+     * @internal
+     */
+    public function forget(StaleEntries $stale): void
+    {
+        foreach ($stale->keys as $site => $groups) {
+            foreach ($groups as $group => $keys) {
+                foreach (array_keys($keys) as $key) {
+                    if ($site === Keyspace::SHARED || $site === $this->site) {
+                        unset($this->cache[$group][$key]);
+                    } else {
+                        unset($this->cache[self::OTHER_SITES][$site][$group][$key]);
+                    }
+                }
+            }
+        }
+        foreach ($stale->flushes as $group) {
+            if ($group === null) {
+                $this->cache = array_intersect_key($this->cache ?? [], $this->nonPersistentGroups);
+            } else {
+                $this->forgetGroup($group);
+            }
+        }
     }
 
     public function supports(mixed $feature): bool
@@ -430,225 +463,59 @@ final class ObjectCache
      */
     private function load(array $keys, string $group, bool $force): void
     {
-        $keyspace = $this->keyspaceFor($group);
-        $hasGuardedKeys = isset(NotOptions::GROUPS[$group]);
-        $plainKeys = [];
-        foreach ($keys as $key) {
-            if (!$force && $this->has($group, $key)) {
-                continue;
-            }
-            $cacheKey = $hasGuardedKeys ? new CacheKey($keyspace, $group, $key) : null;
-            if ($cacheKey !== null && AllOptions::matches($cacheKey)) {
-                $this->finishRead($keyspace, $group, $key, $this->allOptions->read($cacheKey, $force));
-            } elseif ($cacheKey !== null && NotOptions::matches($cacheKey)) {
-                $this->finishRead($keyspace, $group, $key, $this->notOptions->read($cacheKey));
+        $keys = array_values($force ? $keys : array_filter($keys, fn (int|string $key): bool => !$this->has($group, $key)));
+        $values = $keys === [] ? [] : $this->keyspaceFor($group)->load($keys, $force, $this->cache[$group] ?? []);
+        foreach ($values as $key => $value) {
+            if ($value === null) {
+                unset($this->cache[$group][$key]);
             } else {
-                $plainKeys[] = $key;
-            }
-        }
-        foreach ($plainKeys === [] ? [] : $keyspace->read($group, $plainKeys) ?? [] as $index => $raw) {
-            $this->finishRead($keyspace, $group, $plainKeys[$index], $raw);
-            if ($raw === null && $hasGuardedKeys) {
-                $option = new CacheKey($keyspace, $group, $plainKeys[$index]);
-                // When it primes options, core reads their list after them, but before the database.
-                $this->load(NotOptions::findListKeys($option), $group, false);
-                $this->notOptions->noteMiss($option);
+                $this->cache[$group][$key] = $value[0];
             }
         }
     }
 
     /**
-     * Applies the outcome of a read to the local cache.
-     *
-     * @param string|false|null $raw the encoded value; null on a miss; false if the read failed
-     */
-    private function finishRead(Keyspace $keyspace, string $group, int|string $key, string|false|null $raw): void
-    {
-        if ($raw === false) {
-            return;
-        }
-        $value = $raw === null ? null : $this->codec->decode($raw);
-        if ($value !== null) {
-            $this->cache[$group][$key] = $value[0];
-            return;
-        }
-        unset($this->cache[$group][$key]);
-        if ($raw !== null) { // a corrupt value would block every add
-            $cacheKey = new CacheKey($keyspace, $group, $key);
-            $keyspace->send([AllOptions::matches($cacheKey) ? ['kv.del', $cacheKey, []] : ['kv.del_if_eq', $cacheKey, ['value' => $raw]]]);
-        }
-    }
-
-    /**
-     * @param string $condition "nx" to add, "xx" to replace, or "" to write unconditionally
      * @param array<array-key, mixed> $data
      * @return array<array-key, bool>
      */
-    private function store(string $condition, array $data, mixed $group, int $expire): array
+    private function store(WriteMode $mode, array $data, mixed $group, int $expire): array
     {
         $group = self::normalizeGroup($group);
         $stored = array_fill_keys(array_keys($data), false);
-        $cacheKeys = $this->qualifyKeys(array_keys($data), $group, $condition === 'nx' ? 'add' : 'set');
-        if ($condition === 'nx' && $this->isPersistent($group)) {
-            $cacheKeys = array_diff_key($cacheKeys, $this->findStillCached(array_keys($cacheKeys), $group));
-        }
-        $calls = [];
-        foreach ($cacheKeys as $key => $cacheKey) {
-            if (!$this->isPersistent($group)) {
-                $stored[$key] = $this->storeLocally($condition, $cacheKey, $data[$key]);
-            } elseif (!NotOptions::matches($cacheKey)) {
-                $calls[$key] = $this->buildWrite($condition, $cacheKey, $data[$key], $expire);
-            } elseif ($this->storeLocally($condition, $cacheKey, $data[$key])) {
-                $stored[$key] = true;
-                $this->notOptions->write($cacheKey, $data[$key]);
+        $method = $mode === WriteMode::Add ? 'add' : 'set';
+        $data = array_filter($data, fn (int|string $key): bool => $this->validateKey($key, $method), ARRAY_FILTER_USE_KEY);
+        $outcomes = $this->isPersistent($group)
+            ? $this->keyspaceFor($group)->write($mode, $data, $this->convertTtl($expire), $this->cache[$group] ?? [])
+            : array_fill_keys(array_keys($data), WriteOutcome::Local);
+        foreach ($outcomes as $key => $outcome) {
+            $isKept = match ($outcome) {
+                WriteOutcome::Stored => true,
+                WriteOutcome::Declined => false,
+                WriteOutcome::Local, WriteOutcome::Failed => $mode->allows(exists: $this->has($group, $key)),
+            };
+            if ($isKept) {
+                $this->cache[$group][$key] = is_object($data[$key]) ? clone $data[$key] : $data[$key];
+            } elseif ($mode === WriteMode::Replace) {
+                unset($this->cache[$group][$key]);
             }
-        }
-        $keyspace = $this->keyspaceFor($group);
-        $isUnconditional = $condition === '' && !isset(NotOptions::GROUPS[$group]);
-        $responses = $isUnconditional ? $keyspace->overwrite($calls) : $keyspace->send($calls);
-        $written = array_intersect_key($cacheKeys, $calls);
-        foreach ($written as $key => $cacheKey) {
-            $stored[$key] = $this->finishWrite($condition, $cacheKey, $data[$key], $responses[$key] ?? null);
-        }
-        if ($condition !== 'nx') {
-            $this->notOptions->noteWrites($written, $data);
+            $stored[$key] = $isKept && $outcome !== WriteOutcome::Failed;
         }
         return $stored;
     }
 
-    /**
-     * Finds the keys that both the local cache and the daemon hold. Core adds such keys again on
-     * every page, and a read can reject them without leaving the host.
-     *
-     * @param list<array-key> $keys
-     * @return array<array-key, string> encoded values by key
-     */
-    private function findStillCached(array $keys, string $group): array
+    /** @param string|null $group null for all groups */
+    private function flushDaemon(?string $group): bool
     {
-        $keys = array_values(array_filter($keys, fn (int|string $key) => $this->has($group, $key)));
-        // Guarded entries can hold a lease instead of a value.
-        $values = $keys === [] || isset(NotOptions::GROUPS[$group]) ? null : $this->keyspaceFor($group)->read($group, $keys);
-        /** @var array<array-key, string> */
-        return $values === null ? [] : array_filter(array_combine($keys, $values), 'is_string');
+        WriteWatcher::current()?->transactions->open()?->noteFlush($group);
+        return $this->connection->flush($group);
     }
 
-    /**
-     * A value that cannot be serialized stays local, and invalidates the value that it overwrites.
-     *
-     * @return array{string, CacheKey, array<string, mixed>} a call for Keyspace::send()
-     */
-    private function buildWrite(string $condition, CacheKey $cacheKey, mixed $value, int $expire): array
+    private function forgetGroup(string $group): void
     {
-        $params = $this->buildSetParams($value, $expire);
-        if ($params === null) {
-            return [$condition === 'nx' ? 'kv.exists' : 'kv.del', $cacheKey, []];
+        unset($this->cache[$group]);
+        foreach (array_keys($this->cache[self::OTHER_SITES] ?? []) as $site) {
+            unset($this->cache[self::OTHER_SITES][$site][$group]);
         }
-        if (AllOptions::matches($cacheKey)) {
-            $swap = match ($condition) {
-                'nx' => $this->allOptions->buildAdd($cacheKey, $params['value']),
-                'xx' => null,
-                '' => $this->addsOption($value) ? null : $this->allOptions->buildOverwrite($cacheKey, $params['value']),
-            };
-            return $swap === null ? ['kv.del', $cacheKey, []] : ['kv.set', $cacheKey, $swap + $params];
-        }
-        if ($condition !== '') {
-            $params[$condition] = true;
-        }
-        return ['kv.set', $cacheKey, $params];
-    }
-
-    /**
-     * Checks whether new autoloaded options include one that is not cached. If another request deletes
-     * that option first, core leaves the entry as it is, so its revision would not reveal the race.
-     */
-    private function addsOption(mixed $options): bool
-    {
-        return array_diff_key((array) $options, (array) ($this->cache['options']['alloptions'] ?? [])) !== [];
-    }
-
-    /**
-     * Applies the outcome of a write to the local cache.
-     *
-     * @param bool|int|CoatcheckException|null $response whether kv.set wrote, or how many keys
-     *     kv.del or kv.exists found; null if the daemon is unavailable
-     */
-    private function finishWrite(string $condition, CacheKey $cacheKey, mixed $value, mixed $response): bool
-    {
-        if ($response === null) {
-            return $this->storeLocally($condition, $cacheKey, $value);
-        }
-        if ($response instanceof CoatcheckException) {
-            $this->connection->logOnce($response->getMessage());
-            $this->storeLocally($condition, $cacheKey, $value);
-            if ($condition !== 'nx') { // the previous value is stale now
-                $cacheKey->keyspace->send([['kv.del', $cacheKey, []]]);
-            }
-            return false;
-        }
-        if ($response === false && $condition === '') { // lost the race for alloptions
-            $cacheKey->keyspace->send([['kv.del', $cacheKey, []]]);
-            return $this->storeLocally($condition, $cacheKey, $value);
-        }
-        $isStored = is_bool($response) ? $response : match ($condition) {
-            'nx' => $response === 0 && !$this->has($cacheKey->group, $cacheKey->key),
-            'xx' => $response === 1,
-            '' => true,
-        };
-        if ($isStored) {
-            $this->storeLocally('', $cacheKey, $value);
-        } elseif ($condition === 'xx') {
-            unset($this->cache[$cacheKey->group][$cacheKey->key]);
-        }
-        return $isStored;
-    }
-
-    /** Stores a value in the local cache, with the semantics of the core cache. */
-    private function storeLocally(string $condition, CacheKey $cacheKey, mixed $value): bool
-    {
-        if ($condition !== '' && $this->has($cacheKey->group, $cacheKey->key) !== ($condition === 'xx')) {
-            return false;
-        }
-        $this->cache[$cacheKey->group][$cacheKey->key] = is_object($value) ? clone $value : $value;
-        return true;
-    }
-
-    /**
-     * @return int|float|false|null the new value; false if the key does not exist, or if a restart
-     *     has left the outcome unknown; null if the daemon is unavailable
-     */
-    private function incrementInDaemon(CacheKey $cacheKey, int $offset): int|float|false|null
-    {
-        $params = ['delta' => $offset, 'missing' => 'fail', 'floor' => 0];
-        $responses = $cacheKey->keyspace->send([['kv.incr_by', $cacheKey, $params]], isIdempotent: false);
-        if ($responses === null || !$responses[0] instanceof CoatcheckException) {
-            return $responses === null ? null : $responses[0] ?? false;
-        }
-        if ($responses[0]->isOutcomeUnknown()) {
-            return false;
-        }
-        // The daemon increments only integers. Fall back to compare-and-swap for other types.
-        do {
-            $raw = $cacheKey->keyspace->read($cacheKey->group, [$cacheKey->key])[0] ?? null;
-            $value = is_string($raw) ? $this->codec->decode($raw) : null;
-            if ($value === null) {
-                return $this->connection->error() === null ? false : null;
-            }
-            $new = self::sum($value[0], $offset);
-            $params = ['value' => (string) $this->codec->encode($new), 'ifeq' => $raw, 'keepttl' => true];
-            $isSet = $cacheKey->keyspace->send([['kv.set', $cacheKey, $params]], isIdempotent: false)[0] ?? null;
-        } while ($isSet === false);
-        return match ($isSet) {
-            true => $new,
-            null => null,
-            default => false,
-        };
-    }
-
-    /** Adds like WordPress core: non-numeric values count as 0, and the result is clamped at 0. */
-    private static function sum(mixed $value, int $offset): int|float
-    {
-        $sum = (is_numeric($value) ? $value : 0) + $offset;
-        return $sum < 0 ? 0 : $sum;
     }
 
     private function has(string $group, int|string $key): bool
@@ -661,11 +528,13 @@ final class ObjectCache
         return !isset($this->nonPersistentGroups[$group]);
     }
 
-    private function keyspaceFor(string $group): Keyspace
+    /** @param string|null $site as in Keyspace; by default, that of the group on the current site */
+    private function keyspaceFor(string $group, ?string $site = null): Keyspace
     {
-        $isGlobal = $this->site === null || isset($this->global_groups[$group]);
-        $name = $isGlobal ? Keyspace::SHARED : (string) $this->site;
-        return $this->keyspaces[$name] ??= new Keyspace($name, $this->connection);
+        $site ??= $this->site === null || isset($this->global_groups[$group]) ? Keyspace::SHARED : (string) $this->site;
+        return isset(OptionsKeyspace::GROUPS[$group])
+            ? new OptionsKeyspace($site, $group, $this->connection, $this->codec, $this->allOptions, $this->notOptions)
+            : new Keyspace($site, $group, $this->connection, $this->codec);
     }
 
     private static function normalizeGroup(mixed $group): string
@@ -674,38 +543,11 @@ final class ObjectCache
         return empty($group) ? 'default' : (string) (is_float($group) ? (int) $group : $group);
     }
 
-    /**
-     * @param array<array-key, mixed> $keys
-     * @return array<array-key, CacheKey> invalid keys are omitted
-     */
-    private function qualifyKeys(array $keys, string $group, string $method): array
+    /** Converts a TTL in seconds to milliseconds, where 0 also means no expiry. */
+    private function convertTtl(int $expire): int
     {
-        $keyspace = $this->keyspaceFor($group);
-        $cacheKeys = [];
-        foreach ($keys as $key) {
-            if ($this->validateKey($key, $method)) {
-                $cacheKeys[$key] = new CacheKey($keyspace, $group, $key);
-            }
-        }
-        return $cacheKeys;
-    }
-
-    /**
-     * @return array<string, mixed>|null the parameters of kv.set; null for a value that cannot be
-     *     serialized
-     */
-    private function buildSetParams(mixed $value, int $expire): ?array
-    {
-        $encoded = $this->codec->encode($value);
-        if ($encoded === null) {
-            return null;
-        }
         $expire = $expire ?: $this->maxLifetimeSeconds;
-        if ($expire === 0) {
-            return ['value' => $encoded];
-        }
-        $seconds = min($expire, $this->maxLifetimeSeconds ?: self::MAX_TTL_SECONDS);
-        return ['value' => $encoded, 'ttl_ms' => max(1, $seconds * 1000)];
+        return $expire === 0 ? 0 : max(1, max(0, min($expire, $this->maxLifetimeSeconds ?: self::MAX_TTL_SECONDS)) * 1000);
     }
 
     /** @param string|array<array-key, string> $salt */

@@ -19,12 +19,14 @@ final class OptionsTable
 
     private static bool $isQuerying = false;
 
+    private readonly string $prefix;
     private readonly string $name;
 
     /** @param \wpdb $wpdb */
-    private function __construct(private readonly object $wpdb)
+    private function __construct(public readonly object $wpdb)
     {
-        $this->name = "{$wpdb->base_prefix}options";
+        $this->prefix = $wpdb->base_prefix;
+        $this->name = "{$this->prefix}options";
     }
 
     /** Returns null while advanced-cache.php or db.php runs, when no query is possible yet. */
@@ -39,37 +41,43 @@ final class OptionsTable
         return self::$isQuerying;
     }
 
+    /** Checks whether WordPress uses another installation's tables now, as Plugin Check makes it do. */
+    public function hasPrefixChanged(): bool
+    {
+        return ($GLOBALS['wpdb']->base_prefix ?? $this->prefix) !== $this->prefix;
+    }
+
     /**
      * Reads the row and the table's identity in one query, so that both come from the same server.
      *
+     * @param bool $isExact whether to query the table's creation time even if the host remembers it
      * @throws UnusableCacheException
      */
-    public function read(): TableState
+    public function read(bool $isExact = false): TableState
     {
-        $isSqlite = is_a($this->wpdb, 'WP_SQLite_DB');
-        $identity = $isSqlite
-            ? '(SELECT schema_version FROM pragma_schema_version) AS created'
-            : '(SELECT UNIX_TIMESTAMP(CREATE_TIME) FROM information_schema.TABLES'
-                . " WHERE TABLE_SCHEMA = DATABASE() AND TABLE_NAME = '$this->name') AS created,"
-                . ' DATABASE() AS db, @@hostname AS host, @@port AS port, @@datadir AS directory, @@server_id AS id';
-        // Without siteurl, an installation or an import is under way, and may be about to insert the row.
-        $count = $this->query(
-            "SELECT (SELECT option_value FROM `$this->name` WHERE " . self::IS_ROW . ") AS cache_row, $identity"
-            . " FROM `$this->name` WHERE option_name = 'siteurl'"
-        );
-        if ($count !== 1) {
-            throw $this->createException('read', 'WordPress is not installed');
-        }
-        $found = $this->wpdb->last_result[0];
-        if ($isSqlite) {
+        if (is_a($this->wpdb, 'WP_SQLite_DB')) {
+            $found = $this->selectRow('(SELECT schema_version FROM pragma_schema_version) AS created');
             $file = (string) realpath(constant('FQDB'));
             $server = CacheRow::hashToken(CacheSelector::getHostName(), $file);
-            $database = @fileinode($file);
-        } else {
-            $server = CacheRow::hashToken($found->host, $found->port, $found->directory, $found->id);
-            $database = $found->db;
+            return new TableState($server, CacheRow::hashToken($server, @fileinode($file), $this->name, $found->created), $found->cache_row);
         }
-        return new TableState($server, CacheRow::hashToken($server, $database, $this->name, $found->created), $found->cache_row);
+        $times = CreationTimes::load(CacheRow::hashToken($this->wpdb->dbhost ?? '', $this->wpdb->dbname ?? '', $this->name));
+        $isExact = $isExact || $times->isEmpty();
+        $columns = 'DATABASE() AS db, @@hostname AS host, @@port AS port, @@datadir AS directory, @@server_id AS id';
+        if ($isExact) {
+            $columns .= ', (SELECT UNIX_TIMESTAMP(CREATE_TIME) FROM information_schema.TABLES'
+                . " WHERE TABLE_SCHEMA = DATABASE() AND TABLE_NAME = '$this->name') AS created";
+        }
+        $queriedAt = microtime(true);
+        $found = $this->selectRow($columns);
+        $server = CacheRow::hashToken($found->host, $found->port, $found->directory, $found->id);
+        if ($isExact) {
+            $times->save("$server/$found->db", (string) $found->created, $queriedAt);
+        }
+        $created = $times->find("$server/$found->db");
+        return $created === null
+            ? $this->read(isExact: true)
+            : new TableState($server, CacheRow::hashToken($server, $found->db, $this->name, $created), $found->cache_row, !$isExact);
     }
 
     /**
@@ -94,10 +102,21 @@ final class OptionsTable
         }
     }
 
-    /** Asks the next request to flush the cache, unless that is the one named $currentName. */
-    public function setMark(?string $currentName = null): void
+    /** Like swapRow(), but leaves the mark as it is. Returns whether it has replaced the row. */
+    public function swapRowAfterMark(TableState $old, CacheRow $new): bool
     {
-        $this->replaceMark(CacheRow::createToken(), $currentName === null ? '' : ' AND ' . self::NAME . " <> '$currentName'");
+        $value = 'CONCAT(' . self::MARK . ", '" . substr($new->format(), CacheRow::TOKEN_BYTES) . "')";
+        $isUnchanged = self::AFTER_MARK . " = '{$old->textAfterMark()}'";
+        return $this->query("UPDATE `$this->name` SET option_value = $value WHERE " . self::IS_ROW . " AND $isUnchanged") === 1;
+    }
+
+    /** Asks the next request to flush the site's cache, unless that is $updated. */
+    public function setMark(string $mark, ?CacheIdentity $updated = null): void
+    {
+        $this->replaceMark(
+            $mark,
+            $updated?->store === null ? '' : ' AND (' . self::NAME . " <> '$updated->name' OR option_value NOT LIKE '% $updated->store@0%')",
+        );
     }
 
     /** Leaves a newer mark in place. */
@@ -112,6 +131,17 @@ final class OptionsTable
         foreach (['ROLLBACK', 'UNLOCK TABLES', 'SET autocommit = 1'] as $query) {
             $this->query($query);
         }
+    }
+
+    /** @throws UnusableCacheException */
+    private function selectRow(string $otherColumns): object
+    {
+        // Without siteurl, an installation or an import is under way, and may be about to insert the row.
+        $count = $this->query(
+            "SELECT (SELECT option_value FROM `$this->name` WHERE " . self::IS_ROW . ") AS cache_row, $otherColumns"
+            . " FROM `$this->name` WHERE option_name = 'siteurl'"
+        );
+        return $count === 1 ? $this->wpdb->last_result[0] : throw $this->createException('read', 'WordPress is not installed');
     }
 
     private function replaceMark(string $mark, string $condition): void

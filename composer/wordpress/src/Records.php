@@ -14,8 +14,7 @@ use Coatcheck\Exception as CoatcheckException;
  */
 final class Records
 {
-    /** @param Connection $connection one that throws on an outage */
-    public function __construct(private readonly Connection $connection, private readonly string $bucket)
+    public function __construct(private readonly Channel $channel, private readonly string $bucket)
     {
     }
 
@@ -25,8 +24,8 @@ final class Records
      */
     public function read(string $key, string ...$otherKeys): array
     {
-        $values = $this->connection->readBucket($this->bucket, [$key, ...array_values($otherKeys)]);
-        if ($values === null || in_array(false, $values, true)) {
+        $values = $this->channel->read($this->bucket, [$key, ...array_values($otherKeys)]);
+        if (in_array(false, $values, true)) {
             throw UnusableCacheException::because("the daemon refused to read from the bucket $this->bucket");
         }
         /** @var list<string|null> */
@@ -52,6 +51,12 @@ final class Records
         return $isSet ? $value : $previous;
     }
 
+    /** @throws UnusableCacheException if the daemon refuses the write */
+    public function delete(string $key): void
+    {
+        $this->call('kv.del', ['bucket' => $this->bucket, 'key' => $key]);
+    }
+
     /** @throws UnusableCacheException if the daemon refuses the flush */
     public function flushBuckets(string $bucketPrefix): void
     {
@@ -67,7 +72,7 @@ final class Records
     /** @param array<string, mixed> $params */
     private function call(string $method, array $params): mixed
     {
-        $response = $this->connection->send([[$method, $params]])[0] ?? null;
+        $response = $this->channel->send([[$method, $params]])[0];
         if ($response instanceof CoatcheckException) {
             throw UnusableCacheException::because("the daemon refused a write: {$response->getMessage()}");
         }

@@ -16,13 +16,18 @@ final class TableState
      * @param string $server a token for the database server
      * @param string $table a token that changes when the table is copied, restored or rebuilt
      * @param string|null $text the option's value; null if it is missing
+     * @param bool $isRemembered whether $table may be a second old; see CreationTimes
      */
-    public function __construct(public readonly string $server, public readonly string $table, public readonly ?string $text)
-    {
+    public function __construct(
+        public readonly string $server,
+        public readonly string $table,
+        public readonly ?string $text,
+        public readonly bool $isRemembered = false,
+    ) {
         $this->row = CacheRow::parse($text);
     }
 
-    /** Returns the part of the option that only OptionsTable::swapRow() changes. */
+    /** Returns the part of the option that setting or clearing the mark leaves alone. */
     public function textAfterMark(): string
     {
         return substr((string) $this->text, CacheRow::TOKEN_BYTES);

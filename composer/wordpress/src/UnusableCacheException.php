@@ -8,7 +8,7 @@ namespace Coatcheck\WordPress;
  * Thrown when it is unknown which cache belongs to the database, or that cache may be stale. The
  * request continues without a persistent cache.
  */
-final class UnusableCacheException extends \RuntimeException
+class UnusableCacheException extends \RuntimeException
 {
     public static function because(string $cause): self
     {

@@ -16,14 +16,24 @@ final class WriteWatcher
     /** One for the request, because wp_cache_init() can run several times. */
     private static ?self $instance = null;
 
+    public readonly TransactionWatcher $transactions;
+
     /** The cache that has received all of the request's invalidations; null if one may be missing. */
-    private ?string $updatedCache = null;
+    private ?CacheIdentity $updatedCache = null;
 
     /** Whether a write to the database is not covered by a mark yet. */
     private bool $hasWritten = false;
 
+    /** Whether the site's cache needs a flush, even if it is $updatedCache. */
+    private bool $isMarkRequired = false;
+
+    /** Whether the last selection has found the cache in another store. */
+    private bool $isOutsider = false;
+    private bool $hasResponded = false;
+
     private function __construct(private readonly OptionsTable $options)
     {
+        $this->transactions = new TransactionWatcher($options->wpdb);
         add_filter('query', $this->noteQuery(...), PHP_INT_MAX);
         // The inner registration puts it after the shutdown functions of core and of plugins.
         register_shutdown_function(register_shutdown_function(...), $this->scheduleFinish(...));
@@ -46,19 +56,27 @@ final class WriteWatcher
     }
 
     /**
-     * Returns the name of the request's cache. After a missed invalidation, it sets the mark and
+     * Returns the request's cache. After a missed invalidation, it sets the mark and
      * selects again, so that a worker that resumes using the cache finds it flushed.
      *
      * @throws UnusableCacheException|\Coatcheck\Exception as CacheSelector::select()
      */
-    public function selectCache(CacheSelector $selector): string
+    public function selectCache(CacheSelector $selector): CacheIdentity
     {
-        if ($this->updatedCache === null) {
-            $this->markIfWritten();
-            $this->hasWritten = false;
-            $this->updatedCache = $selector->select($this->options);
+        if ($this->updatedCache !== null) {
+            return $this->updatedCache;
         }
-        return $this->updatedCache;
+        $this->markIfNeeded();
+        if ($this->transactions->open() === null) { // a rollback would take the mark with it
+            $this->hasWritten = $this->isMarkRequired = false;
+        }
+        try {
+            $this->isOutsider = false;
+            return $this->updatedCache = $selector->select($this->options);
+        } catch (OtherStoreException $e) {
+            $this->isOutsider = true;
+            throw $e;
+        }
     }
 
     public function noteMissedInvalidation(): void
@@ -66,17 +84,36 @@ final class WriteWatcher
         $this->updatedCache = null;
     }
 
-    public function markIfWritten(): void
+    /** Has the site's cache flushed after this request. */
+    public function requireMark(): void
     {
-        if ($this->hasWritten) {
-            $this->options->setMark($this->updatedCache);
+        $this->isMarkRequired = true;
+    }
+
+    public function markIfNeeded(): void
+    {
+        if ($this->hasWritten || $this->isMarkRequired) {
+            $mark = $this->isOutsider ? CacheRow::createOtherStoreMark() : CacheRow::createToken();
+            $this->options->setMark($mark, $this->isMarkRequired ? null : $this->updatedCache);
         }
+    }
+
+    /** Checks whether it is too late for an error page. */
+    public function hasResponded(): bool
+    {
+        return $this->hasResponded;
     }
 
     private function noteQuery(mixed $query): mixed
     {
-        if (!$this->hasWritten && is_string($query) && !OptionsTable::isQuerying()) {
-            $this->hasWritten = preg_match(self::WRITE_PATTERN, $query) === 1;
+        if (!is_string($query) || OptionsTable::isQuerying()) {
+            return $query;
+        }
+        $isWrite = preg_match(self::WRITE_PATTERN, $query) === 1;
+        $this->transactions->noteQuery($query, $isWrite);
+        $this->hasWritten = $this->hasWritten || $isWrite;
+        if ($isWrite && $this->options->hasPrefixChanged()) { // the other installation's rows go into this cache
+            $this->requireMark();
         }
         return $query;
     }
@@ -94,11 +131,14 @@ final class WriteWatcher
 
     private function finish(): void
     {
-        // The request may have died in a transaction, which would take the mark with it.
-        if ($this->hasWritten && $this->updatedCache === null) {
+        $this->hasResponded = true;
+        $isInTransaction = $this->transactions->open() !== null;
+        $this->transactions->finish();
+        // The request may have died in a transaction or with locked tables, which would take the mark with it.
+        if ($this->isMarkRequired || ($this->hasWritten && ($isInTransaction || $this->updatedCache === null))) {
             $this->options->resetSession();
         }
-        $this->markIfWritten();
-        $this->hasWritten = false;
+        $this->markIfNeeded();
+        $this->hasWritten = $this->isMarkRequired = false;
     }
 }

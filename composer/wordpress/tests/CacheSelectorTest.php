@@ -9,6 +9,7 @@ use Coatcheck\Client\Tests\Support\Daemon;
 use Coatcheck\Client\Tests\Support\TestEnvironment;
 use Coatcheck\WordPress\CacheRow;
 use Coatcheck\WordPress\CacheSelector;
+use Coatcheck\WordPress\Channel;
 use Coatcheck\WordPress\OptionsTable;
 use Coatcheck\WordPress\Tests\Support\CacheTestCase;
 use Coatcheck\WordPress\Tests\Support\CountingTransport;
@@ -29,10 +30,10 @@ final class CacheSelectorTest extends CacheTestCase
     {
         $GLOBALS['wpdb'] = new Database("$this->stateDirectory/row");
         $transport = new CountingTransport($this->client()->getTransport());
-        $selector = new CacheSelector($this->settings(), $transport);
+        $selector = new CacheSelector($this->settings(), new Channel($this->settings(), $transport));
         $selector->select(OptionsTable::open());
         $transport->methods = [];
-        self::assertSame(CacheRow::ORIGINAL_NAME, $selector->select(OptionsTable::open()));
+        self::assertSame(CacheRow::ORIGINAL_NAME, $selector->select(OptionsTable::open())->name);
         self::assertSame(['kv.mget'], $transport->methods);
     }
 
@@ -77,7 +78,7 @@ final class CacheSelectorTest extends CacheTestCase
             define('DB_HOST', $site);
             $GLOBALS['wpdb'] = new Database("$this->stateDirectory/$site", identity: ['host' => $serverHost, 'created' => $site]);
             try {
-                return (new CacheSelector($this->settings()))->select(OptionsTable::open());
+                return (new CacheSelector($this->settings(), new Channel($this->settings())))->select(OptionsTable::open())->name;
             } catch (UnusableCacheException) {
                 return null;
             }

@@ -57,6 +57,37 @@ func TestWordPress_CompareWithRedisCache(t *testing.T) {
 	}
 }
 
+// TestWordPress_CompareDatabaseCost reports the database server's CPU time for a warm front page,
+// against that with the redis-cache plugin, in interleaved rounds.
+func TestWordPress_CompareDatabaseCost(t *testing.T) {
+	const rounds, requests = 11, 40
+	plugin := os.Getenv("REDIS_CACHE_PLUGIN")
+	if plugin == "" {
+		t.Skip("set REDIS_CACHE_PLUGIN to the directory of the redis-cache plugin")
+	}
+	fixture := newWordPressFixture(t)
+	fixture.startSite(t, templateDatabase, false).install()
+	sites := []*wordpress{fixture.startSite(t, "redis", false), fixture.startSite(t, "extension", true)}
+	sites[0].useRedisCache(plugin)
+	sites[1].installDropIn()
+	var costs [2][]time.Duration
+	for round := -1; round < rounds; round++ {
+		for i, w := range sites {
+			before := w.database.cpuTime()
+			for range requests {
+				w.getPage("/")
+			}
+			if round >= 0 {
+				costs[i] = append(costs[i], (w.database.cpuTime()-before)/requests)
+			}
+		}
+	}
+	slices.Sort(costs[0])
+	slices.Sort(costs[1])
+	redis, ours := costs[0][rounds/2], costs[1][rounds/2]
+	t.Logf("median CPU time of the database: redis-cache %v, coatcheck %v, %.2fx", redis, ours, ours.Seconds()/redis.Seconds())
+}
+
 // TestWordPress_ComparePageTimes reports the time of a warm front page with and without the near
 // cache, in interleaved rounds.
 func TestWordPress_ComparePageTimes(t *testing.T) {

@@ -6,9 +6,12 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
+
+	"golang.org/x/sys/unix"
 
 	"github.com/coatcheck/coatcheck/tests/internal/harness"
 )
@@ -77,12 +80,21 @@ func (s databaseServer) load(database, dump string) {
 	s.t.Helper()
 	s.awaitNextSecond()
 	s.query("", "CREATE DATABASE IF NOT EXISTS "+database+"; USE "+database+";"+dump)
+	s.awaitCreationTimeExpiry()
 }
 
 func (s databaseServer) rebuildOptionsTable(database string) {
 	s.t.Helper()
 	s.awaitNextSecond()
 	s.query(database, "SET sql_mode = ''; ALTER TABLE wp_options FORCE")
+	s.awaitCreationTimeExpiry()
+}
+
+// awaitCreationTimeExpiry waits until no host remembers the creation time of a previous table.
+func (s databaseServer) awaitCreationTimeExpiry() {
+	s.t.Helper()
+	expiry := time.Now().Add(time.Second)
+	harness.Eventually(s.t, harness.Timeout, "a second has passed", func() (bool, string) { return time.Now().After(expiry), "" })
 }
 
 // awaitNextSecond lets the next table differ from all others, since creation times are in seconds.
@@ -91,6 +103,18 @@ func (s databaseServer) awaitNextSecond() {
 	// A file's time can lag behind the clock by a tick of the kernel.
 	next := time.Now().Truncate(time.Second).Add(time.Second + 20*time.Millisecond)
 	harness.Eventually(s.t, harness.Timeout, "the next second begins", func() (bool, string) { return time.Now().After(next), "" })
+}
+
+// cpuTime returns the CPU time of the server, including its threads that have exited.
+func (s databaseServer) cpuTime() time.Duration {
+	s.t.Helper()
+	content, err := os.ReadFile(s.query("", "SELECT @@pid_file"))
+	harness.Must(s.t, err)
+	pid, err := strconv.ParseInt(strings.TrimSpace(string(content)), 10, 32)
+	harness.Must(s.t, err)
+	var spent unix.Timespec
+	harness.Must(s.t, unix.ClockGettime(int32(^pid<<3|2), &spent)) // as clock_getcpuclockid
+	return time.Duration(spent.Nano())
 }
 
 func (s databaseServer) readCacheRow(database string) string {

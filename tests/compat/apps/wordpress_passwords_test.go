@@ -155,9 +155,11 @@ func (s *liveSite) checkRenamedTables() {
 		rollBack += fmt.Sprintf("DROP TABLE wp_%s; RENAME TABLE old_%[1]s TO wp_%[1]s;", table)
 	}
 	w.database.query(w.databaseName, "SET sql_mode = '';"+deploy)
+	w.database.awaitCreationTimeExpiry()
 	s.changePassword(w)
 	w.database.awaitNextSecond()
 	w.database.query(w.databaseName, rollBack)
+	w.database.awaitCreationTimeExpiry()
 	s.expectPassword(previous, s.password)
 }
 

@@ -43,7 +43,7 @@ func (s wordpressFixture) checkUpgrade(t *testing.T) {
 	upgraded.mustRunWP("coatcheck", "enable") // updates the drop-in
 	site.changePassword(old)
 	site.changePassword(upgraded)
-	if row := old.database.readCacheRow("upgrade"); strings.Count(row, "@") != 1 || !isKept(upgraded) || !isKept(old) {
+	if row := old.database.readCacheRow("upgrade"); countTables(row) != 1 || !isKept(upgraded) || !isKept(old) {
 		t.Errorf("the upgrade has lost the transient, or the row %q does not list one table", row)
 	}
 
@@ -56,6 +56,9 @@ func (s wordpressFixture) checkUpgrade(t *testing.T) {
 	site.changePassword(deployed)
 	site.changePassword(old)
 }
+
+// countTables returns the number of tables that a row lists. The store's entry has the time 0.
+func countTables(row string) int { return strings.Count(row, "@") - strings.Count(row, "@0") }
 
 // replacePlugin installs the packages of a checkout, and restarts php-fpm to empty its opcode cache.
 func (w *wordpress) replacePlugin(root string) {
@@ -112,7 +115,7 @@ func (s wordpressFixture) checkReplication(t *testing.T) {
 	}
 	converge()
 	first, second := servers[0].readCacheRow(name), servers[1].readCacheRow(name)
-	if first != second || strings.Count(first, "@") != 2 {
+	if first != second || countTables(first) != 2 {
 		t.Fatalf("the primaries have the rows %q and %q, want one that lists both", first, second)
 	}
 	isKept := hosts[0].storeTransient()

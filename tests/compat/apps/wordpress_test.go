@@ -75,6 +75,13 @@ func TestWordPress(t *testing.T) {
 		"replication":  fixture.checkReplication,
 		"sqlite":       fixture.checkSQLite,
 		"unusable-row": fixture.checkUnusableRow,
+		"transactions": fixture.checkTransactions,
+		"mark":         fixture.checkMark,
+		"two-stores":   fixture.checkTwoStores,
+		"tenant":       fixture.checkCommandOnOtherTenant,
+		"previous":     fixture.checkPreviousRelease,
+		"read-only":    fixture.checkReadOnlyDatabase,
+		"creation":     fixture.checkCreationTimeIsRemembered,
 		"early-start": func(t *testing.T) {
 			fixture.startSite(t, "early", true).checkEarlyStart()
 		},
@@ -86,7 +93,7 @@ func TestWordPress(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			if name != "extension" {
+			if !slices.Contains([]string{"extension", "transactions", "mark"}, name) {
 				check.Slow(t)
 			}
 			t.Parallel()

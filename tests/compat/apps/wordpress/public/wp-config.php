@@ -29,10 +29,12 @@ define('DISABLE_WP_CRON', true);
 define('AUTOMATIC_UPDATER_DISABLED', true);
 
 // Tests override settings with files. The WP_REDIS constants are for comparisons with redis-cache.
-$socket = is_file(__DIR__ . '/socket') ? file_get_contents(__DIR__ . '/socket') : (string) getenv('COATCHECK_SOCKET');
+$socket = (PHP_SAPI === 'cli' ? null : getenv('WORDPRESS_POOL_SOCKET')) ?: (string) getenv('COATCHECK_SOCKET');
+$socket = is_file(__DIR__ . '/socket') ? file_get_contents(__DIR__ . '/socket') : $socket;
 define('COATCHECK_DSN', $socket);
 define('COATCHECK_GRACEFUL', is_file(__DIR__ . '/graceful'));
 define('COATCHECK_DISABLED', is_file(__DIR__ . '/disabled'));
+define('SAVEQUERIES', is_file(__DIR__ . '/save-queries'));
 define('WP_CACHE', true);
 define('WP_REDIS_SCHEME', 'unix');
 define('WP_REDIS_PATH', $socket);

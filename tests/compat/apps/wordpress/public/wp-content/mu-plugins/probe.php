@@ -40,6 +40,7 @@ add_action('init', static function (): void {
         'activate' => update_option('active_plugins', [$name]) ? 'activated' : 'unchanged',
         'version' => $GLOBALS['wp_version'],
         'differential' => require WP_CONTENT_DIR . '/differential.php',
+        'script' => run_script($name),
         'info' => wp_using_ext_object_cache() ? get_class($GLOBALS['wp_object_cache']) : 'none',
     };
     exit;
@@ -54,6 +55,35 @@ register_shutdown_function(static function (): void {
         file_put_contents(WP_CONTENT_DIR . '/round-trips', $cache->cache_calls ?? $cache->info()['round_trips']);
     }
 });
+
+/** Runs a script that the test has written, and returns its result. */
+function run_script(string $name): string
+{
+    global $wpdb;
+    return (string) require WP_CONTENT_DIR . '/script-' . basename($name) . '.php';
+}
+
+/** Lets the test act, and waits until it has. */
+function pause(): void
+{
+    $file = WP_CONTENT_DIR . "/paused-{$_GET['name']}";
+    touch($file);
+    while (is_file($file)) {
+        usleep(1000);
+        clearstatcache();
+    }
+}
+
+/** Runs statements that must succeed. */
+function sql(string ...$statements): void
+{
+    global $wpdb;
+    foreach ($statements as $statement) {
+        if ($wpdb->query($statement) === false) {
+            throw new RuntimeException("$statement: $wpdb->last_error");
+        }
+    }
+}
 
 /** Recreates the cache object first, as long-running workers do to free memory. */
 function init_and_flush(): string

@@ -5,6 +5,7 @@ declare(strict_types=1);
 namespace Coatcheck\Client;
 
 use Coatcheck\Client\Migration\Stage;
+use Coatcheck\Client\Transport\Protocol;
 use Coatcheck\ConnectionException;
 use Coatcheck\Exception as CoatcheckException;
 use Coatcheck\OutcomeUnknownException;
@@ -25,6 +26,9 @@ final class ManagedSession
 {
     /** The encodings of an empty $_SESSION: php, php_serialize, igbinary and msgpack. */
     private const EMPTY_SESSIONS = ['', 'a:0:{}', "\0\0\0\2\x14\0", "\x90"];
+
+    /** What the daemon reports if it cannot tell the revision of $data, as for a commit in the background. */
+    private const UNKNOWN_REVISION = 1;
 
     private ?SessionOpenResult $opened = null;
     private SessionLockState $lockState = SessionLockState::NotNeeded;
@@ -323,8 +327,11 @@ final class ManagedSession
      */
     public function save(string $data, ?string $label = null, bool $isBookkeeping = false): void
     {
+        $onConflict = $isBookkeeping ? SessionWrite::GIVE_WAY : SessionWrite::FOLLOW_LOCKING;
+        $keepsData = $isBookkeeping || $this->isUnchanged($data);
+        $needsOutcome = !$keepsData || $this->options->stage !== null;
         try {
-            $this->commit(new SessionWrite($data, $label, $isBookkeeping, $isBookkeeping ? SessionWrite::GIVE_WAY : SessionWrite::FOLLOW_LOCKING));
+            $this->commit(new SessionWrite($data, $label, $isBookkeeping, $onConflict, needsOutcome: $needsOutcome));
         } catch (RefusedException $rejection) {
             if (!$this->isUnchanged($data) && !$this->options->stage?->toleratesRejection($rejection->getReason())) {
                 throw $rejection;
@@ -354,6 +361,9 @@ final class ManagedSession
             $onDemand = $write->onConflict === SessionWrite::GIVE_WAY ? ['touch' => true] : null;
             $params += ['on_conflict' => $this->conflictPolicy($write)];
             $params += $write->isBookkeeping ? ['bookkeeping' => true] : [];
+        }
+        if (!$write->needsOutcome && isset($params['token']) && $this->supportsBackground()) {
+            $params['background'] = true;
         }
         $this->hasUnsavedId = false; // a failed write must not be followed by an empty one
         $this->wasRejected = false;
@@ -471,6 +481,10 @@ final class ManagedSession
                 }
             } catch (RefusedException $rejection) {
                 $conflict = $rejection->getReason() === Reason::CONFLICT ? $rejection : throw $rejection;
+            } catch (ProtocolException $exception) {
+                // The daemon may have been rolled back while the request was in flight.
+                $oldParams = array_diff_key($params, ['background' => true]);
+                return $oldParams === $params ? throw $exception : $this->sendCommit($oldParams, $onDemand, $resolve);
             }
             $resolution = $resolve === null ? null : $this->fetchResolution($resolve);
         } while ($resolution !== null);
@@ -478,6 +492,15 @@ final class ManagedSession
             throw $conflict;
         }
         return $onDemand === null ? $this->sendMerge($params) : $this->client->call('session.commit', $params + $onDemand)['revision'];
+    }
+
+    private function supportsBackground(): bool
+    {
+        try {
+            return Protocol::supports($this->client->getTransport(), Protocol::SINCE_0_3);
+        } catch (CoatcheckException) {
+            return false; // the commit waits longer for a restart, and reports its own failure
+        }
     }
 
     /** @param array<string, mixed> $params */
@@ -575,6 +598,7 @@ final class ManagedSession
             $write->onConflict === SessionWrite::GIVE_WAY => 'merge',
             $this->isUnlocked() => $write->onConflict === SessionWrite::FOLLOW_LOCKING ? 'overwrite' : 'merge',
             $this->data === null => 'reject',
+            $this->revision === self::UNKNOWN_REVISION => 'merge', // only the base can show that nobody has written since
             $this->options->mergeKeys === '' && !$this->mayBeLocked() => 'reject',
             default => 'merge',
         };

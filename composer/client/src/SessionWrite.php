@@ -31,6 +31,7 @@ final class SessionWrite
      *     the data of a concurrent write. It returns what to store instead of $data, or null to let the daemon decide
      * @param bool $isRewrite whether the request is known to have set a value again. If locking is off, even
      *     unchanged data then counts as a write
+     * @param bool $needsOutcome if false, a cluster may acknowledge a lock holder's commit before it has executed it
      */
     public function __construct(
         public readonly string $data,
@@ -40,6 +41,7 @@ final class SessionWrite
         public readonly ?\Closure $resolve = null,
         public readonly bool $isRewrite = false,
         public readonly bool $keepsLock = false,
+        public readonly bool $needsOutcome = true,
     ) {
     }
 }

@@ -70,7 +70,7 @@ func reduceToTouch(c *command.SessionCommit) {
 // startBackgroundCommit fills in the response of a Background commit, and executes it concurrently. It
 // returns false if the client has to wait instead.
 func (ex *Executor) startBackgroundCommit(c *command.SessionCommit) bool {
-	if isBulkWrite(c) || ex.hasNoQuorum(c) {
+	if isBulkWrite(c) || ex.hasNoQuorum(command.ShardOfKey(c.Key)) {
 		return false
 	}
 	late := newRepetition(c)
@@ -176,35 +176,38 @@ func (ex *Executor) reportBackgroundCommit(c *command.SessionCommit, r command.R
 	}
 }
 
-func (ex *Executor) hasNoQuorum(c command.Command) bool {
-	return ex.routes.Route(membership.GroupOfKey(c.Head().Key)).NoQuorum
+func (ex *Executor) hasNoQuorum(shard int) bool {
+	return ex.routes.Route(membership.GroupOf(shard)).NoQuorum
 }
 
-// awaitConfirmation keeps this node's commands on a session in order. A late release could otherwise
-// free a lock that its token has acquired again.
-func (ex *Executor) awaitConfirmation(ctx context.Context, c command.Command, confirmed <-chan struct{}) error {
-	if ex.hasNoQuorum(c) {
+// awaitConfirmations keeps this node's commands on a session in order. A late release could otherwise
+// free a lock that its token has acquired again, and a listing would show the lock of a request that has ended.
+func (ex *Executor) awaitConfirmations(ctx context.Context, pending []*pendingSession) error {
+	lacksQuorum := func(session *pendingSession) bool { return ex.hasNoQuorum(session.shard) }
+	if slices.ContainsFunc(pending, lacksQuorum) {
 		return command.ErrNoQuorum
 	}
-	ex.runtime.Wait(ctx, confirmed)
+	ex.waitForAll(ctx, pending)
 	switch {
 	case ctx.Err() == nil:
 		return nil
-	case ex.hasNoQuorum(c):
+	case slices.ContainsFunc(pending, lacksQuorum):
 		return command.ErrNoQuorum
 	}
 	return errUnconfirmed
+}
+
+func (ex *Executor) waitForAll(ctx context.Context, pending []*pendingSession) {
+	for _, session := range pending {
+		ex.runtime.Wait(ctx, session.done)
+	}
 }
 
 // FinishBackgroundCommits blocks until the commits that this node has acknowledged have a quorum. Those
 // that lack one when ctx is done fail. Later commits wait for their quorum.
 func (ex *Executor) FinishBackgroundCommits(ctx context.Context) {
 	pending := ex.background.close()
-	for _, confirmed := range pending {
-		ex.runtime.Wait(ctx, confirmed)
-	}
+	ex.waitForAll(ctx, pending)
 	ex.background.cancel()
-	for _, reported := range pending {
-		ex.runtime.Wait(context.Background(), reported)
-	}
+	ex.waitForAll(context.WithoutCancel(ctx), pending) // until their failures are logged
 }

@@ -231,6 +231,19 @@ func TestBackgroundCommit_PrecedesNextCommandOnItsSession(t *testing.T) {
 	})
 }
 
+func TestBackgroundCommit_PrecedesListingsOfItsTenant(t *testing.T) {
+	runWebHost(t, func(h *webHost) {
+		h.endWhileCutOff(h.beginPage(visitorID, "token"))
+		h.do(h.agent, &command.ListHeldLocks{Header: command.Header{Keyspace: command.Keyspace{Tenant: "other"}}, Limit: 10})
+		time.AfterFunc(time.Second, func() { h.isCutOff.Store(false) })
+		listing := &command.ListSessions{Header: command.Header{Keyspace: testKeyspace}, Limit: 10}
+		h.do(h.agent, listing)
+		if rows := listing.Response.Sessions; len(rows) != 1 || rows[0].Locked {
+			t.Errorf("sessions = %+v, want one without a lock", rows)
+		}
+	})
+}
+
 func TestBackgroundCommit_FailsAfterItsTimeout(t *testing.T) {
 	for lease, timeout := range map[time.Duration]time.Duration{time.Second: minBackgroundTimeout, time.Hour: time.Hour} {
 		runWebHost(t, func(h *webHost) {

@@ -132,11 +132,11 @@ func (ex *Executor) Serve(
 
 // Do implements command.Executor. It routes the command according to the operation table.
 func (ex *Executor) Do(ctx context.Context, c command.Command) (command.Result, error) {
-	if confirmed := ex.background.find(c); confirmed != nil {
+	if pending := ex.background.find(c); len(pending) > 0 {
 		var cancel context.CancelFunc
 		ctx, cancel = ex.runtime.WithDeadline(ctx, ex.deadlineOf(ctx)) // covers the wait and the command
 		defer cancel()
-		if err := ex.awaitConfirmation(ctx, c, confirmed); err != nil {
+		if err := ex.awaitConfirmations(ctx, pending); err != nil {
 			return command.Result{}, err
 		}
 	}

@@ -2,6 +2,8 @@ package cluster
 
 import (
 	"context"
+	"maps"
+	"slices"
 	"sync"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -30,7 +32,8 @@ type backgroundCommits struct {
 
 // pendingSession has several commits if unlocked requests overlap.
 type pendingSession struct {
-	commits int           // at least 1
+	shard   int
+	commits int           // at least 1; guarded by backgroundCommits.mu
 	done    chan struct{} // closed when the last of them has finished
 }
 
@@ -50,7 +53,7 @@ func (b *backgroundCommits) add(c *command.SessionCommit) (finish func(), isAdmi
 	}
 	session := b.sessions[key]
 	if session == nil {
-		session = &pendingSession{done: make(chan struct{})}
+		session = &pendingSession{shard: command.ShardOfKey(c.Key), done: make(chan struct{})}
 		b.sessions[key] = session
 	}
 	session.commits++
@@ -74,27 +77,35 @@ func (b *backgroundCommits) remove(key waitKey, size int) {
 	}
 }
 
-// find returns a channel that is closed when the session of c has no pending commits, or nil if it has none.
-func (b *backgroundCommits) find(c command.Command) <-chan struct{} {
-	if c.Op().Properties().Target != command.Sessions {
+// find returns the pending sessions that c could observe or change.
+func (b *backgroundCommits) find(c command.Command) (found []*pendingSession) {
+	h, p := c.Head(), c.Op().Properties()
+	isOnOneSession := p.Target == command.Sessions && p.Routing == command.ByKey
+	isOnAllSessions := p.Routing == command.Broadcast && (p.Target != command.Values || c.Op() == command.OpGetStats)
+	if !isOnOneSession && !isOnAllSessions {
 		return nil
 	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	// Unlike waitKeyOf, this literal does not allocate.
-	if session := b.sessions[waitKey{keyspace: c.Head().Keyspace, session: true, key: string(c.Head().Key)}]; session != nil {
-		return session.done
+	if isOnOneSession {
+		// Unlike waitKeyOf, this literal does not allocate.
+		if session := b.sessions[waitKey{keyspace: h.Keyspace, session: true, key: string(h.Key)}]; session != nil {
+			found = append(found, session)
+		}
+		return found
 	}
-	return nil
+	for key, session := range b.sessions {
+		if tenant := h.Keyspace.Tenant; (tenant == "" || tenant == key.keyspace.Tenant) && h.Covers(session.shard) {
+			found = append(found, session)
+		}
+	}
+	return found
 }
 
-// close makes add fail, and returns the channels of all pending sessions.
-func (b *backgroundCommits) close() (pending []<-chan struct{}) {
+// close makes add fail, and returns all pending sessions.
+func (b *backgroundCommits) close() []*pendingSession {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.isClosed = true
-	for _, session := range b.sessions {
-		pending = append(pending, session.done)
-	}
-	return pending
+	return slices.Collect(maps.Values(b.sessions))
 }

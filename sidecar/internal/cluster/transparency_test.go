@@ -52,9 +52,8 @@ func TestDo_RespondsLikeOneHealthyServer(t *testing.T) {
 			cluster.loseNextResponse(func() { runSuccessor(t, cluster.leader, want) })
 		}
 		got, err := routed.sendNext(t.Context())
-		if confirmed := cluster.agent.background.find(got.command); confirmed != nil {
-			<-confirmed // or the repetition would take the next request's lost response
-		}
+		// A repetition must not take the next request's lost response.
+		cluster.agent.waitForAll(t.Context(), cluster.agent.background.find(got.command))
 		if losesResponse && op == command.OpLabelImports {
 			got.result.Changed = want.result.Changed // the retry finds the labels set, which later listings compare
 		}

@@ -7,7 +7,11 @@ declare(strict_types=1);
 $call = 'coatcheck_call';
 if (isset($_GET['packages'])) {
     require $_GET['packages'] . '/tests/compat/packages/bootstrap.php';
-    $handler = Coatcheck\Session\register(['transport' => 'stream']);
+    $handler = isset($_GET['stage'])
+        ? Coatcheck\Session\migrate($_GET['stage'], ['transport' => 'stream', 'prefix' => 'new'], new Coatcheck\Session\Tests\MinimalHandler(
+            new Coatcheck\Session\Handler(['transport' => 'stream', 'prefix' => 'old', 'lock_wait' => 0]),
+        ))
+        : Coatcheck\Session\register(['transport' => 'stream']);
     $call = Coatcheck\Client\Client::connect(options: ['transport' => 'stream'])->call(...);
 }
 
@@ -15,7 +19,7 @@ if (isset($_GET['throw_on_warning'])) { // as Magento does
     set_error_handler(static fn (int $level, string $message) => throw new ErrorException($message, severity: $level));
 }
 
-ini_set('coatcheck.label_key', 'user');
+ini_set('coatcheck.label_key', $_GET['label_key'] ?? 'user');
 session_start();
 $fields = ['read' => count($_SESSION)];
 foreach (array_filter(explode(',', $_GET['do'])) as $step) {

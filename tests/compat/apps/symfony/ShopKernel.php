@@ -159,7 +159,7 @@ final class ShopKernel extends Kernel
                 },
                 'save_path' => __DIR__ . '/var/sessions',
                 'storage_factory_id' => 'session.storage.factory.native',
-                'metadata_update_threshold' => 3600,
+                'metadata_update_threshold' => getenv('SHOP_RENEWS_TIMESTAMP') ? 0 : 3600,
                 // PdoSessionHandler's garbage collection can wait for the row of a login that a test has
                 // paused. That request would hold up the reload of php-fpm, for which the test waits.
                 'gc_probability' => getenv('SHOP_SESSIONS') === 'database' ? 0 : 1,

@@ -75,7 +75,7 @@ type Set struct {
 	// policy. The last Set or Incr that applies decides.
 	Evictable bool `cbor:"8,keyasint,omitzero"`
 	// EvictLast makes a cache entry outlast the others, while such entries take at most half of the
-	// cache. Older servers ignore it.
+	// cache. Those with a TTL are counted apart, against half of what the others leave.
 	EvictLast bool `cbor:"9,keyasint,omitzero"`
 	// Bookkeeping states that the value is a rate limiter's. If it expires within a minute, a power
 	// failure may undo the write.

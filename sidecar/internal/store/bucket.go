@@ -19,11 +19,11 @@ type bucket struct {
 	evictable [tierCount]valueHeap // all evictable values, so that they can also be sampled
 	expiring  valueHeap            // the other values that have a TTL
 
-	bytes            int64 // estimated memory of the bucket and its values
-	unevictableBytes int64 // the part of bytes that unevictable values use
-	lastTierBytes    int64 // the part of bytes that the values of lastTier use
-	ttlCount         int   // values with a TTL
-	listIndex        int   // index into shard.bucketList
+	bytes            int64            // estimated memory of the bucket and its values
+	unevictableBytes int64            // the part of bytes that unevictable values use
+	tierBytes        [tierCount]int64 // the part of bytes that each tier uses; 0 for ordinaryTier
+	ttlCount         int              // values with a TTL
+	listIndex        int              // index into shard.bucketList
 }
 
 type valueHeap = container.Heap[value, byExpiry]
@@ -47,7 +47,7 @@ func (b *bucket) expire(sh *shard, _ int64) { sh.expireValue(b, b.nextToExpire()
 
 // nextToExpire returns the value with the earliest deadline, or nil if none has a TTL.
 func (b *bucket) nextToExpire() (next value) {
-	for _, h := range [...]valueHeap{b.evictable[ordinaryTier], b.evictable[lastTier], b.expiring} {
+	for _, h := range [...]valueHeap{b.evictable[ordinaryTier], b.evictable[expiringLastTier], b.evictable[lastTier], b.expiring} {
 		hasDeadline := len(h) > 0 && h[0].ExpiresAt != 0
 		if hasDeadline && (next.IsNil() || h[0].ExpiresAt < next.ExpiresAt) {
 			next = h[0]
@@ -115,7 +115,7 @@ func (b *bucket) charges() (evictable, unevictable int64) {
 // updateBucket runs change, and then brings the shard's charges, counts and deadlines up to date.
 func (sh *shard) updateBucket(b *bucket, change func()) {
 	evictableBefore, unevictableBefore := b.charges()
-	valuesBefore, heapsBefore, lastTierBefore := b.values.Len(), b.evictable, b.lastTierBytes
+	valuesBefore, heapsBefore, tiersBefore := b.values.Len(), b.evictable, b.tierBytes
 	change()
 	evictable, unevictable := b.charges()
 	sh.chargeClass(command.EvictableValues, evictable-evictableBefore)
@@ -129,9 +129,9 @@ func (sh *shard) updateBucket(b *bucket, change func()) {
 			sh.bucketWeights[tier].add(b.listIndex, added)
 			sh.evictableCount(tier).Add(int64(added))
 		}
-	}
-	if added := b.lastTierBytes - lastTierBefore; added != 0 {
-		sh.addLastTierBytes(added)
+		if added := b.tierBytes[tier] - tiersBefore[tier]; added != 0 {
+			sh.addTierBytes(tier, added)
+		}
 	}
 	sh.bucketDeadlines.schedule(b, b.nextToExpire().deadlineOr(0))
 }
@@ -169,8 +169,8 @@ func (sh *shard) addToTotals(b *bucket, v value, times int) {
 	if sh.classOf(v) == command.UnevictableValues {
 		b.unevictableBytes += cost
 	}
-	if v.tier() == lastTier {
-		b.lastTierBytes += cost
+	if tier := v.tier(); tier != ordinaryTier {
+		b.tierBytes[tier] += cost
 	}
 	if v.ExpiresAt != 0 {
 		b.ttlCount += times

@@ -181,11 +181,12 @@ func (e *evictor) evictFromTenant(t *tenant, classes []command.MemoryClass) bool
 	}
 	sessionClasses := classes[1:]
 	oldestSession := e.findOldestSession(t, sessionClasses, nil)
-	exposed := t.highestExposedTier()
+	exposed := t.exposedTiers()
 	return e.evictValue(t, exposed, oldestSession.usedUntil) ||
 		e.evictSession(t, sessionClasses) ||
 		e.evictValue(t, exposed, math.MaxInt64) || // the older sessions are locked
-		e.evictValue(t, lastTier, math.MaxInt64) // the other values belong to other leaders
+		e.evictValue(t, tierSet{expiringLastTier: true}, math.MaxInt64) || // the other values belong to other leaders
+		e.evictValue(t, tierSet{lastTier: true}, math.MaxInt64)
 }
 
 func (e *evictor) recordEviction(t *tenant, class command.MemoryClass, bytes int64) {

@@ -50,6 +50,39 @@ func TestEviction_SparesLastingEntriesThatNobodyReads(t *testing.T) {
 	}
 }
 
+func (fx *fixture) cacheToken(key string) {
+	fx.t.Helper()
+	set := &command.Set{Header: forKey(key), Expiry: command.Expiry{TTLMillis: 86_400_000}, Value: randomBytes(200), Evictable: true, EvictLast: true}
+	if r := fx.apply(set); !r.Applied {
+		fx.t.Fatalf("write of %s = %+v, want it applied", key, r)
+	}
+}
+
+func TestEviction_SparesExpiringEntriesBesideAFloodOfLastingOnes(t *testing.T) {
+	fx := newFloodFixture(t, Limits{Total: floodLimit})
+	fx.cacheToken("revoked")
+	for i := range 2 * floodLimit / 1000 {
+		fx.now += 10
+		fx.cacheForever(fmt.Sprint("forever", i), 800)
+		fx.cache(fmt.Sprint("value", i), 800)
+	}
+	if !fx.hasValue("revoked") {
+		t.Error("the token was evicted")
+	}
+}
+
+func TestEviction_SparesLastingEntriesInAFloodOfExpiringOnes(t *testing.T) {
+	fx := newFloodFixture(t, Limits{Total: floodLimit})
+	fx.cacheForever("list", 100)
+	for i := range 2 * floodLimit / 200 {
+		fx.now += 10
+		fx.cacheToken(fmt.Sprint("token", i))
+	}
+	if !fx.hasValue("list") || fx.hasValue("token0") {
+		t.Errorf("list: %t, first token: %t; want only the list", fx.hasValue("list"), fx.hasValue("token0"))
+	}
+}
+
 func TestEviction_LimitsLastingEntriesToHalfOfTheCache(t *testing.T) {
 	fx := newFloodFixture(t, Limits{Total: floodLimit})
 	for i := range 2 * floodLimit / 1000 {
@@ -59,7 +92,7 @@ func TestEviction_LimitsLastingEntriesToHalfOfTheCache(t *testing.T) {
 	fx.fillCache(3 * floodLimit)
 	var lasting int64
 	for _, tenant := range fx.store.totalScope().tenants {
-		lasting += tenant.lastTierBytes.Load()
+		lasting += tenant.tierBytes[lastTier].Load()
 	}
 	if percent := 100 * lasting / fx.store.total.classBytes[command.EvictableValues].Load(); percent < 45 || percent > 52 {
 		t.Errorf("lasting entries take %d%% of the cache, want about half", percent)

@@ -119,7 +119,7 @@ func (sh *shard) assertEvictionIndexes(t testing.TB) {
 		}
 	}
 	var evictableCounts [tierCount]int
-	var lastTierBytes int64
+	var tierBytes [tierCount]int64
 	for _, b := range sh.bucketList {
 		for tier, values := range b.evictable {
 			for i := range values {
@@ -129,8 +129,8 @@ func (sh *shard) assertEvictionIndexes(t testing.TB) {
 			}
 			evictableCounts[tier] += len(values)
 		}
-		for _, v := range b.evictable[lastTier] {
-			lastTierBytes += chargeOf(b.name, v)
+		for _, v := range slices.Concat(b.evictable[expiringLastTier], b.evictable[lastTier]) {
+			tierBytes[v.tier()] += chargeOf(b.name, v)
 		}
 		overheadClass := command.EvictableValues
 		inHeaps, withTTL := 0, 0
@@ -148,7 +148,7 @@ func (sh *shard) assertEvictionIndexes(t testing.TB) {
 			bytes[sh.classOf(v)] += chargeOf(b.name, v)
 			overheadClass = max(overheadClass, sh.classOf(v))
 		}
-		if inHeaps != len(b.evictable[ordinaryTier])+len(b.evictable[lastTier])+len(b.expiring) || withTTL != b.ttlCount {
+		if inHeaps != len(b.evictable[ordinaryTier])+len(b.evictable[expiringLastTier])+len(b.evictable[lastTier])+len(b.expiring) || withTTL != b.ttlCount {
 			t.Fatalf("bucket %v has stale heap entries or counts", b.name)
 		}
 		bytes[overheadClass] += bucketCost(b.name.Bucket)
@@ -158,8 +158,8 @@ func (sh *shard) assertEvictionIndexes(t testing.TB) {
 			t.Fatalf("shard %d has %d evictable values in tier %d, but %d are counted", sh.number, evictableCounts[tier], tier, got)
 		}
 	}
-	if lastTierBytes != sh.lastTierBytes {
-		t.Fatalf("shard %d has %d bytes in the last tier, but %d are counted", sh.number, lastTierBytes, sh.lastTierBytes)
+	if tierBytes != sh.tierBytes {
+		t.Fatalf("shard %d has %d bytes in its tiers, but %d are counted", sh.number, tierBytes, sh.tierBytes)
 	}
 	if bytes != sh.classBytes {
 		t.Fatalf("shard %d: the classes take %d bytes, but %d are charged", sh.number, bytes, sh.classBytes)

@@ -34,30 +34,42 @@ func (sh *shard) classOf(v value) command.MemoryClass {
 // tier divides the evictable values, so that each part can be sampled by itself.
 type tier uint8
 
+// The values of command.Set.EvictLast are in two tiers, so that a flood of those that expire cannot take
+// the protection from the others.
 const (
 	ordinaryTier tier = iota
-	lastTier          // see command.Set.EvictLast
+	expiringLastTier
+	lastTier
 	tierCount
 )
 
+// tierSet says for each tier whether its values compete for eviction.
+type tierSet [tierCount]bool
+
 func (v value) tier() tier {
-	if v.Retention == layout.LastingCacheEntry {
-		return lastTier
+	switch {
+	case v.Retention != layout.LastingCacheEntry:
+		return ordinaryTier
+	case v.ExpiresAt != 0:
+		return expiringLastTier
 	}
-	return ordinaryTier
+	return lastTier
 }
 
-// highestExposedTier returns up to which tier the tenant's values compete for eviction.
-func (t *tenant) highestExposedTier() tier {
-	if 2*t.lastTierBytes.Load() > t.usage.classBytes[command.EvictableValues].Load() {
-		return lastTier
+// exposedTiers spares lastTier while it takes at most half of the tenant's cache, and expiringLastTier
+// while it takes at most half of the rest.
+func (t *tenant) exposedTiers() tierSet {
+	cache, last := t.usage.classBytes[command.EvictableValues].Load(), t.tierBytes[lastTier].Load()
+	return tierSet{
+		ordinaryTier:     true,
+		expiringLastTier: 2*t.tierBytes[expiringLastTier].Load() > cache-last,
+		lastTier:         2*last > cache,
 	}
-	return ordinaryTier
 }
 
-func (sh *shard) addLastTierBytes(delta int64) {
-	sh.lastTierBytes += delta
-	sh.tenant.lastTierBytes.Add(delta)
+func (sh *shard) addTierBytes(to tier, delta int64) {
+	sh.tierBytes[to] += delta
+	sh.tenant.tierBytes[to].Add(delta)
 }
 
 func (sh *shard) evictableCount(of tier) *atomic.Int64 {
@@ -80,11 +92,11 @@ type valueCandidate struct {
 	recency recency
 }
 
-// evictValue evicts one of the tenant's values, up to a tier, that has not been used after a time in
+// evictValue evicts one of the tenant's values in the tiers that has not been used after a time in
 // Unix milliseconds. It reports whether it found one.
-func (e *evictor) evictValue(t *tenant, highest tier, unusedAfter int64) bool {
+func (e *evictor) evictValue(t *tenant, tiers tierSet, unusedAfter int64) bool {
 	for t.usage.classBytes[command.EvictableValues].Load() > 0 {
-		victim := e.findOldValue(t, highest, unusedAfter)
+		victim := e.findOldValue(t, tiers, unusedAfter)
 		if victim.shard == nil {
 			return false
 		}
@@ -98,19 +110,21 @@ func (e *evictor) evictValue(t *tenant, highest tier, unusedAfter int64) bool {
 
 // findOldValue samples the tenant's values, and selects the oldest that has not been used after the
 // given time.
-func (e *evictor) findOldValue(t *tenant, highest tier, unusedAfter int64) valueCandidate {
-	if oldest := e.sampleValues(t, highest, minSampledValues, unusedAfter); oldest.shard != nil {
+func (e *evictor) findOldValue(t *tenant, tiers tierSet, unusedAfter int64) valueCandidate {
+	if oldest := e.sampleValues(t, tiers, minSampledValues, unusedAfter); oldest.shard != nil {
 		return oldest
 	}
-	return e.sampleValues(t, highest, maxSampledValues-minSampledValues, unusedAfter)
+	return e.sampleValues(t, tiers, maxSampledValues-minSampledValues, unusedAfter)
 }
 
 // sampleValues is like findOldValue, for one sample of the given size from each tier.
-func (e *evictor) sampleValues(t *tenant, highest tier, size uint64, unusedAfter int64) (oldest valueCandidate) {
+func (e *evictor) sampleValues(t *tenant, tiers tierSet, size uint64, unusedAfter int64) (oldest valueCandidate) {
 	var buffer [minSampledValues]valueCandidate
 	sample := buffer[:0]
-	for from := range highest + 1 {
-		sample = e.drawValues(sample, t, from, size)
+	for from := range tierCount {
+		if tiers[from] {
+			sample = e.drawValues(sample, t, from, size)
+		}
 	}
 	// Each header is a cache miss, which a mutex would keep from overlapping with the next.
 	for _, candidate := range sample {

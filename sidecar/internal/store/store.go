@@ -68,8 +68,8 @@ type shard struct {
 	bytes        int64                           // estimated memory of everything in the shard
 	classBytes   [command.MemoryClassCount]int64 // parts of bytes
 
-	lastTierBytes int64 // a part of classBytes[command.EvictableValues]
-	freeNameBytes int64 // see maxFreeNameLen; the sum over all values
+	tierBytes     [tierCount]int64 // parts of classBytes[command.EvictableValues]
+	freeNameBytes int64            // see maxFreeNameLen; the sum over all values
 
 	// maxPurgedToken is the highest fencing token of any purged session. If a session has no
 	// fencing history, locked writes with a token up to this one are rejected, because they may

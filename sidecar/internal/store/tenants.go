@@ -25,8 +25,8 @@ type tenant struct {
 	oldestUse [command.SessionClassCount][command.Shards]atomic.Int64
 	// evictableCounts holds the number of evictable values in each shard, for the same reason.
 	evictableCounts [tierCount][command.Shards]atomic.Int64
-	// lastTierBytes is the sum over the shards.
-	lastTierBytes atomic.Int64
+	// tierBytes is the sum over the shards.
+	tierBytes [tierCount]atomic.Int64
 	// valueDraws is the state of the generator that samples values for eviction.
 	valueDraws atomic.Uint64
 }

@@ -634,8 +634,8 @@ func (sh *shard) dropValues(revision uint64) {
 	if sh.valueCount > 0 {
 		sh.chargeClass(command.EvictableValues, -sh.classBytes[command.EvictableValues])
 		sh.chargeClass(command.UnevictableValues, -sh.classBytes[command.UnevictableValues])
-		sh.addLastTierBytes(-sh.lastTierBytes)
 		for tier := range tierCount {
+			sh.addTierBytes(tier, -sh.tierBytes[tier])
 			sh.evictableCount(tier).Store(0)
 			sh.bucketWeights[tier] = nil
 		}

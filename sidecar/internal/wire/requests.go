@@ -280,6 +280,7 @@ type MSetRequest struct {
 	Bucket    []byte    `wire:"bucket"`
 	TTLMillis int64     `wire:"ttl_ms"`
 	Evictable bool      `wire:"evictable"`
+	EvictLast bool      `wire:"evict_last"`
 }
 
 // SetNXRequest writes a value if the key does not exist.

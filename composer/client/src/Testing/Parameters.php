@@ -16,7 +16,7 @@ final class Parameters
         'kv.get' => [['key'], []],
         'kv.mget' => [['keys'], []],
         'kv.set' => [['key', 'value'], ['ttl_ms', 'nx', 'xx', 'ifeq', 'keepttl', 'get', 'evictable', 'evict_last', 'bookkeeping']],
-        'kv.mset' => [['keys', 'values'], ['ttl_ms', 'evictable']],
+        'kv.mset' => [['keys', 'values'], ['ttl_ms', 'evictable', 'evict_last']],
         'kv.setnx' => [['key', 'value'], ['ttl_ms', 'evictable']],
         'kv.mdel' => [['keys'], []],
         'kv.del' => [[], ['key', 'keys']],

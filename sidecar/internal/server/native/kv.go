@@ -124,7 +124,7 @@ func kvMSet(c *conn, req wire.MSetRequest) (wire.BoolResponse, error) {
 		return false, c.invalidRequest("there are %d keys but %d values", len(req.Keys), len(req.Values))
 	}
 	sets := keyCommands{
-		prototype: &command.Set{Expiry: command.Expiry{TTLMillis: req.TTLMillis}, Evictable: req.Evictable},
+		prototype: &command.Set{Expiry: command.Expiry{TTLMillis: req.TTLMillis}, Evictable: req.Evictable, EvictLast: req.EvictLast},
 		bucket:    req.Bucket,
 		keys:      req.Keys,
 		values:    req.Values,

@@ -51,6 +51,11 @@ final class Client implements ClientInterface
     public static function connect(?string $dsn = null, array $options = []): self
     {
         $dsn = $dsn === null || $dsn === '' ? self::getDefaultSocket() : $dsn;
+        // Any platform accepts a path of this length, and the extension has validated its own settings.
+        $isPlainPath = str_starts_with($dsn, '/') && \strlen($dsn) < 100 && strpbrk($dsn, "?\0") === false;
+        if ($isPlainPath && $options === [] && ExtensionTransport::supportsSocket($dsn)) {
+            return new self(new ExtensionTransport($dsn));
+        }
         if (explode('?', $dsn)[0] === 'coatcheck://memory') { // the constant would load the fake in production
             return new self(InMemoryTransport::shared());
         }

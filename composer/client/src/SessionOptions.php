@@ -74,10 +74,12 @@ final class SessionOptions
         foreach (self::DIRECTIVES as $name => $directive) {
             $options[$name] ??= IniSettings::get($directive);
         }
-        $options = array_filter($options, static fn ($value) => $value !== null) + self::DEFAULTS;
+        foreach (self::DEFAULTS as $name => $default) {
+            $options[$name] ??= $default;
+        }
         $prefix = self::parsePrefix($options['prefix'], $stage);
         // A canonical path never contains "//", so the combination is unambiguous.
-        $this->prefix = implode('//', array_filter([$directory, $prefix], 'strlen'));
+        $this->prefix = $directory === '' || $prefix === '' ? $directory . $prefix : "$directory//$prefix";
         $this->ttl = $options['ttl'] === null || $options['ttl'] instanceof \Closure
             ? $options['ttl']
             : self::parseSeconds('ttl', $options['ttl'], 1, self::MAX_TTL_SECONDS);
@@ -92,7 +94,7 @@ final class SessionOptions
         if (!in_array($lockFailure, ['unlocked', 'readonly', 'fail'], true)) {
             throw self::createInvalidValueError('lock_failure', $options['lock_failure'], 'unlocked, fail or readonly');
         }
-        $this->lockFailure = $stage === Stage::Trial ? 'unlocked' : $lockFailure;
+        $this->lockFailure = $stage !== null && $stage === Stage::Trial ? 'unlocked' : $lockFailure;
     }
 
     public function ttlSeconds(): float
@@ -131,9 +133,13 @@ final class SessionOptions
      */
     public static function joinMergeKeys(mixed ...$lists): string
     {
-        $paths = array_merge(...array_map(static fn (mixed $list) => (array) $list, $lists));
-        $joined = implode(',', array_filter($paths, is_string(...)));
-        if (array_filter($paths, is_string(...)) !== $paths || strlen($joined) > self::MAX_MERGE_KEYS_BYTES) {
+        $paths = [];
+        foreach ($lists as $list) {
+            $paths = [...$paths, ...(array) $list];
+        }
+        $strings = array_filter($paths, is_string(...));
+        $joined = implode(',', $strings);
+        if ($strings !== $paths || strlen($joined) > self::MAX_MERGE_KEYS_BYTES) {
             $expected = 'comma-separated key paths, at most ' . self::MAX_MERGE_KEYS_BYTES . ' bytes';
             throw self::createInvalidValueError('merge_keys', $joined, $expected);
         }

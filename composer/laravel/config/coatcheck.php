@@ -15,9 +15,11 @@ return [
     // a staging copy. Changing it logs everyone out and starts with an empty cache.
     'prefix' => env('COATCHECK_PREFIX'),
 
-    // For an application that switches its database or a key prefix while it runs. "separate" gives each
-    // one its own sessions, cache and locks; "shared" does not. With null, a session that starts after a
-    // switch throws.
+    // Replaces APP_ENV in the check for copies: only "production" may use a production site's prefix.
+    'env' => env('COATCHECK_ENV'),
+
+    // Required with tenants: what each has of its own. "separate" is sessions, cache and locks,
+    // "sessions" only those, "cache" only cache and locks, and "shared" nothing.
     'tenants' => env('COATCHECK_TENANTS'),
 
     // Options for Coatcheck\Client\Client::connect(), such as ['timeout' => 2.0] (seconds).

@@ -10,13 +10,14 @@ use Coatcheck\Laravel\Cache\RepositoryFactory;
 use Coatcheck\Laravel\Console\AboutSection;
 use Coatcheck\Laravel\Console\LocksCommand;
 use Coatcheck\Laravel\Console\StatusCommand;
+use Coatcheck\Laravel\Console\UnclaimCommand;
 use Coatcheck\Laravel\Keyspace\KeyspaceClaims;
+use Coatcheck\Laravel\Keyspace\RedisKeyspace;
 use Coatcheck\Laravel\RateLimiting\AtomicRateLimiter;
 use Coatcheck\Laravel\Session\CoatcheckSessionHandler;
 use Coatcheck\Laravel\Session\CoatcheckSessionManager;
 use Coatcheck\Laravel\Session\CurrentRequest;
 use Coatcheck\Laravel\Session\HandlerFactory;
-use Coatcheck\Laravel\Session\HandlerRegistry;
 use Coatcheck\Laravel\Session\Identity\Labeler;
 use Coatcheck\Laravel\Session\RequestTracker;
 use Coatcheck\Laravel\Tenancy\Tenancy;
@@ -27,6 +28,7 @@ use Illuminate\Foundation\Console\AboutCommand;
 use Illuminate\Foundation\Http\Events\RequestHandled;
 use Illuminate\Routing\Route;
 use Illuminate\Session\SessionManager;
+use Illuminate\Support\Env;
 use Illuminate\Support\ServiceProvider;
 
 /**
@@ -40,7 +42,7 @@ final class CoatcheckServiceProvider extends ServiceProvider
     private const CONFIG = __DIR__ . '/../config/coatcheck.php';
 
     private Labeler $labeler;
-    private HandlerRegistry $handlers;
+    private HandlerFactory $handlers;
 
     public function register(): void
     {
@@ -50,11 +52,19 @@ final class CoatcheckServiceProvider extends ServiceProvider
         if (!isset($settings['cache']['stores']['coatcheck'])) {
             $config->set('cache.stores.coatcheck', ['driver' => 'coatcheck']);
         }
-        if ($config->get('coatcheck.dsn') === 'coatcheck://memory') {
+        // env() returns the same for a blank line, which is an oversight, as for "empty".
+        if (\is_string($settings['coatcheck']['prefix'] ?? null) && trim($settings['coatcheck']['prefix']) === '') {
+            $config->set('coatcheck.prefix', trim(Env::getRepository()->get('COATCHECK_PREFIX') ?? 'empty') === '' ? null : '');
+        }
+        // An import's line in a pool names a namespace, so it leaves the pool's other applications alone.
+        if (($namespace = getenv('COATCHECK_SWITCH')) !== false && $namespace === RedisKeyspace::nameSessions($config)) {
+            $config->set('session.driver', 'coatcheck');
+        }
+        if (($settings['coatcheck']['dsn'] ?? null) === 'coatcheck://memory') {
             InMemoryMode::enable($this->app);
         }
         $this->app->singleton(ClientRegistry::class, static function ($app): ClientRegistry {
-            $settings = $app->make('config')->get('coatcheck');
+            $settings = $app->make('config')->all()['coatcheck'];
             return new ClientRegistry($settings['dsn'] ?? null, $settings['options'] ?? []);
         });
         $this->app->bindIf(ClientInterface::class, static fn ($app) => $app->make(ClientRegistry::class)->get());
@@ -65,10 +75,9 @@ final class CoatcheckServiceProvider extends ServiceProvider
         );
         // Instances, so that Octane's clones of the application share them.
         $tenancy = $this->app->instance(Tenancy::class, new Tenancy($this->app, $config));
-        $claims = $this->app->instance(KeyspaceClaims::class, new KeyspaceClaims($this->app, $tenancy->boot));
         $tracker = $this->app->instance(RequestTracker::class, new RequestTracker($this->app));
-        $this->handlers = new HandlerRegistry();
-        $factory = new HandlerFactory($this->handlers, $this->labeler, $tenancy, $claims, $tracker);
+        $claims = $this->app->instance(KeyspaceClaims::class, new KeyspaceClaims($this->app, $tenancy->boot, $tracker));
+        $factory = $this->handlers = new HandlerFactory($this->labeler, $tenancy, $claims, $tracker);
         $this->app->singleton(CoatcheckSessionHandler::class, static fn ($app) => $factory->resolveHandler($app));
         OtherDevices::registerJetstreamForm($this->app, $config);
         $this->app->bindIf(SchedulerMutex::class, EventMutex::class);
@@ -76,14 +85,14 @@ final class CoatcheckServiceProvider extends ServiceProvider
         // stancl/tenancy creates managers of its own, which have only Laravel's drivers.
         $this->callAfterResolving('globalCache', static fn ($cache) => RepositoryFactory::addDriver($cache, isGlobal: true));
         $this->app->rebinding('cache', static fn ($app, $cache) => RepositoryFactory::addDriver($cache));
-        $isMigrating = filled($settings['coatcheck']['migration']['stage'] ?? null);
-        $this->app->extend('session', static fn (object $sessions) => CoatcheckSessionManager::replaceDefault($sessions, $tenancy, $isMigrating));
-        $this->callAfterResolving('session', static function (SessionManager $sessions): void {
+        $isMigrating = isset($settings['coatcheck']['migration']['stage']) && filled($settings['coatcheck']['migration']['stage']);
+        $this->app->extend('session', static fn (object $sessions) => CoatcheckSessionManager::replaceDefault($sessions, $isMigrating));
+        $this->callAfterResolving('session', static function (SessionManager $sessions) use ($factory): void {
             // Laravel rebinds the closure to its manager, so it must not be static.
-            $sessions->extend('coatcheck', function ($app) {
+            $sessions->extend('coatcheck', function ($app) use ($factory) {
                 // After forgetDrivers(), the settings may be another tenant's.
                 $app->forgetInstance(CoatcheckSessionHandler::class);
-                return $app->make(CoatcheckSessionHandler::class);
+                return $factory->resolveHandler($app);
             });
         });
         $this->app->extend(RateLimiter::class, static fn (RateLimiter $limiter) => AtomicRateLimiter::replaceDefault($limiter));
@@ -122,7 +131,7 @@ final class CoatcheckServiceProvider extends ServiceProvider
     private function registerCommands(): void
     {
         $this->publishes([self::CONFIG => $this->app->configPath('coatcheck.php')], 'coatcheck-config');
-        $this->commands([StatusCommand::class, LocksCommand::class]);
+        $this->commands([StatusCommand::class, LocksCommand::class, UnclaimCommand::class]);
         if (class_exists(AboutCommand::class)) { // Laravel 9.21 or later
             AboutCommand::add('coatcheck', AboutSection::class);
         }

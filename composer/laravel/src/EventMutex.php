@@ -18,9 +18,19 @@ use Illuminate\Console\Scheduling\Event;
  */
 final class EventMutex extends CacheEventMutex
 {
+    /** Carries the bucket of a background task's mutex to `schedule:finish`, which runs as no tenant. */
+    private const BUCKET_VARIABLE = 'COATCHECK_MUTEX_BUCKET';
+
+    /** @var array<string, string> the buckets of the mutexes that this process has created, because a task may switch tenants */
+    private array $buckets = [];
+
     /** @throws \Coatcheck\Exception if the request fails */
     public function create(Event $event)
     {
+        $store = $this->cache->store($this->store)->getStore();
+        if ($store instanceof CoatcheckStore) {
+            $_ENV[self::BUCKET_VARIABLE] = $this->buckets[$event->mutexName()] = $store->schedulerBucket();
+        }
         return $this->lock($event)?->acquire() ?? parent::create($event);
     }
 
@@ -33,7 +43,8 @@ final class EventMutex extends CacheEventMutex
     /** @throws \Coatcheck\Exception if the request fails */
     public function forget(Event $event)
     {
-        $lock = $this->lock($event);
+        $inherited = $event->runInBackground ? getenv(self::BUCKET_VARIABLE) : false;
+        $lock = $this->lock($event, $this->buckets[$event->mutexName()] ?? ($inherited ?: null));
         if ($lock === null) {
             parent::forget($event);
         } else {
@@ -42,11 +53,11 @@ final class EventMutex extends CacheEventMutex
     }
 
     /** Returns null when the scheduler uses another store. */
-    private function lock(Event $event): ?CoatcheckLock
+    private function lock(Event $event, ?string $bucket = null): ?CoatcheckLock
     {
         $store = $this->cache->store($this->store)->getStore();
         return $store instanceof CoatcheckStore
-            ? $store->lock($event->mutexName(), $event->expiresAt * 60)
+            ? new CoatcheckLock($store->client(), $bucket ?? $store->schedulerBucket(), $event->mutexName(), $event->expiresAt * 60)
             : null;
     }
 }

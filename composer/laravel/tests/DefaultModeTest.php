@@ -38,7 +38,7 @@ final class DefaultModeTest extends OverlapTestCase
             $serialCounts['redis'] += (int) in_array($this->runOverlapping('redis', $pair), $serial, true);
         }
         fprintf(STDERR, "\nof %d pairs, these end as a serial order: %s\n", count($names) ** 2, json_encode($serialCounts));
-        self::assertGreaterThanOrEqual(0.75 * count($names) ** 2, $serialCounts['coatcheck']);
+        self::assertGreaterThanOrEqual(582, $serialCounts['coatcheck'], 'one more pair loses an update');
         self::assertLessThan(0.5 * count($names) ** 2, $serialCounts['redis'], 'the control');
     }
 
@@ -134,6 +134,13 @@ final class DefaultModeTest extends OverlapTestCase
             $cookies = $finish() + $cookies;
             $this->request($id, static fn (Store $session) => self::assertSame($session->token(), $cookies['XSRF-TOKEN'], $name));
         }
+    }
+
+    public function testLogoutSurvivesALaterChangeOfTheCsrfToken(): void
+    {
+        $id = $this->logIn();
+        $this->overlap($id, RequestKinds::all()['logout'], RequestKinds::all()['new CSRF token']);
+        self::assertSame([], preg_grep('/^login_/', array_keys($this->readSession($id))));
     }
 
     public function testPollBesideAnotherChangeExtendsTheCookies(): void

@@ -38,10 +38,11 @@ final class EvictionTest extends LaravelTestCase
     {
         TestEnvironment::skipInQuickTier();
         $cache = $this->cache();
-        $cache->put('put', 1, 600);
+        $large = str_repeat('x', 300);
+        $cache->put('put', $large, 600);
         $cache->tags(['tag'])->forever('forever', 1);
-        $cache->putMany(['many' => 1], 600);
-        $cache->put('illuminate:cache:flexible:created:key', 1, 600);
+        $cache->putMany(['many' => $large], 600);
+        $cache->put('illuminate:cache:flexible:created:key', $large, 600);
         $this->daemon->overflow(static fn (string $key, string $value) => $cache->tags(["$key-tag"])->forever($key, $value));
 
         self::assertSame([], array_filter($cache->many(['put', 'many', 'illuminate:cache:flexible:created:key'])));
@@ -50,13 +51,16 @@ final class EvictionTest extends LaravelTestCase
     }
 
     /** Statamic lists its pages in such an entry, which visitors never read. */
-    public function testUntaggedForeverEntriesOutlastTheOthers(): void
+    public function testUntaggedForeverEntriesAndSmallValuesOutlastTheOthers(): void
     {
         $cache = $this->cache();
         $cache->forever('page', 'html');
         $cache->forever('list', ['page']);
+        $cache->put('revoked', true, 600);
+        $cache->putMany(['code' => 123456, 'fragment' => str_repeat('x', 300)], 600);
         $this->daemon->overflow(static fn (string $key, string $value) => $cache->get('page') && $cache->put($key, $value, 600));
         self::assertSame(['page' => 'html', 'list' => ['page']], $cache->many(['page', 'list']));
+        self::assertSame(['revoked' => true, 'code' => 123456, 'fragment' => null], $cache->many(['revoked', 'code', 'fragment']));
 
         $this->daemon->overflow(static fn (string $key, string $value) => $cache->forever($key, $value));
         self::assertNull($cache->get('list'), 'they stay evictable');

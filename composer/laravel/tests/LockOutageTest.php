@@ -9,8 +9,7 @@ use Coatcheck\Client\ExceptionFactory;
 use Coatcheck\Client\Tests\Support\Cluster;
 use Coatcheck\Client\Tests\Support\TestEnvironment;
 use Coatcheck\Client\Tests\Support\Thrown;
-use Coatcheck\Client\Transport\Protocol;
-use Coatcheck\Client\Transport\VersionedTransportInterface;
+use Coatcheck\Client\Transport\TransportInterface;
 use Coatcheck\ConnectionException;
 use Coatcheck\Laravel\Cache\CoatcheckStore;
 use Coatcheck\Laravel\Tests\Support\LaravelTestCase;
@@ -32,7 +31,6 @@ use PHPUnit\Framework\Attributes\TestWith;
 final class LockOutageTest extends LaravelTestCase
 {
     private int $attempts = 0;
-    private int $minorVersion = Protocol::SINCE_0_2;
 
     public function testJobReleasesItsLockAfterStalledQuorum(): void
     {
@@ -132,15 +130,8 @@ final class LockOutageTest extends LaravelTestCase
         self::assertFalse($held->isLocked());
     }
 
-    /**
-     * @testWith [0]
-     *           [1]
-     */
-    #[TestWith([0])]
-    #[TestWith([1])]
-    public function testRetriedForceReleaseSparesNextHolder(int $minorVersion): void
+    public function testRetriedForceReleaseSparesNextHolder(): void
     {
-        $this->minorVersion = $minorVersion;
         $next = $this->cache()->lock('unique job');
         $store = $this->interceptReleases($this->client(), function (\Closure $send) use ($next) {
             $response = $send();
@@ -251,8 +242,7 @@ final class LockOutageTest extends LaravelTestCase
      */
     private function intercept(string $action, Client $client, \Closure $intercept): CoatcheckStore
     {
-        $transport = $this->createStub(VersionedTransportInterface::class);
-        $transport->method('minorVersion')->willReturn($this->minorVersion);
+        $transport = $this->createStub(TransportInterface::class);
         $transport->method('call')->willReturnCallback(function (string $method, array $params) use ($action, $client, $intercept) {
             $send = static fn () => $client->call($method, $params);
             if (!str_ends_with($method, $action)) {

@@ -12,7 +12,6 @@ use Coatcheck\Client\Tests\Support\Thrown;
 use Coatcheck\InvalidArgumentException;
 use Coatcheck\Laravel\Console\StatusCommand;
 use Coatcheck\Laravel\Session\CoatcheckSessionManager;
-use Coatcheck\Laravel\Tenancy\Tenancy;
 use Coatcheck\Laravel\Tests\Support\LaravelTestCase;
 use Coatcheck\Laravel\Tests\Support\Site;
 use Illuminate\Auth\GenericUser;
@@ -230,8 +229,7 @@ final class MigrationTest extends LaravelTestCase
         }
         $custom = new class ($this->app) extends SessionManager {
         };
-        $tenancy = $this->app->make(Tenancy::class);
-        Thrown::by(static fn () => CoatcheckSessionManager::replaceDefault($custom, $tenancy, isMigrating: true), InvalidArgumentException::class);
+        Thrown::by(static fn () => CoatcheckSessionManager::replaceDefault($custom, isMigrating: true), InvalidArgumentException::class);
     }
 
     public function testStatusShowsStage(): void

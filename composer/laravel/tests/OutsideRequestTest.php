@@ -37,6 +37,17 @@ final class OutsideRequestTest extends LaravelTestCase
         $this->id = $this->visit(null, static fn (Store $session) => $session->put('n', 1))['laravel_session'];
     }
 
+    public function testWriteDoesNotReviveAnExpiredSession(): void
+    {
+        $this->locking = false;
+        $session = $this->startSession($this->createConsoleApplication());
+        $this->client()->call('session.commit', ['id' => $this->id, 'prefix' => $this->prefix, 'touch' => true, 'ttl_ms' => 1]);
+        Daemon::eventually('the session has expired', fn () => !$this->client()->sessionExists($this->id, $this->prefix));
+        $session->put('n', 'stale');
+        $session->save();
+        self::assertFalse($this->client()->sessionExists($this->id, $this->prefix));
+    }
+
     public function testWriteDoesNotReplaceNewerData(): void
     {
         $session = $this->startSession($this->createConsoleApplication());

@@ -72,11 +72,15 @@ final class PrefixTest extends DifferentialTestCase
 
     public function testDriversRefuseToStartWithoutAPrefix(): void
     {
-        $app = $this->createApplication(['coatcheck.prefix' => null, 'coatcheck.session' => []]);
-        $cache = $app->make('cache')->store(); // Laravel creates it while it boots, also for config:clear
-        $uses = [static fn () => $app->make('session')->driver(), static fn () => $cache->get('key'), static fn () => $cache->lock('key')];
-        foreach ($uses as $use) {
-            self::assertStringContainsString('COATCHECK_PREFIX=empty', Thrown::by($use, InvalidArgumentException::class)->getMessage());
+        foreach ([null, '', ' '] as $value) {
+            $_SERVER['COATCHECK_PREFIX'] = $value;
+            $app = $this->createApplication(['coatcheck.prefix' => $value, 'coatcheck.session' => []]);
+            // Applications create both while they boot, also for config:clear.
+            $cache = $app->make('cache')->store();
+            $session = $app->make('session')->driver();
+            foreach ([$session->start(...), static fn () => $cache->get('key'), static fn () => $cache->lock('key')] as $use) {
+                self::assertStringContainsString('COATCHECK_PREFIX=empty', Thrown::by($use, InvalidArgumentException::class)->getMessage());
+            }
         }
         self::assertArrayHasKey('Session Prefix', $app->make(AboutSection::class)());
 
@@ -116,6 +120,36 @@ final class PrefixTest extends DifferentialTestCase
         }
     }
 
+    public function testStoresThatDifferedOnlyInTheirRedisServerStayApart(): void
+    {
+        $locate = function (string $address, bool $isEvictable): array {
+            $cache = $this->createApplication([
+                'database.redis' => ['default' => ['host' => 'main'], 'twin' => ['url' => 'redis://main:6379'], 'far' => ['host' => $address]],
+                'cache.stores.twin' => ['driver' => 'coatcheck', 'connection' => 'twin'],
+                'cache.stores.far' => ['driver' => 'coatcheck', 'connection' => 'far', 'evictable' => $isEvictable],
+            ])->make('cache');
+            self::assertSame("laravel:$this->prefix", $cache->store('far')->getStore()->locksBucket());
+            $findSuffix = fn (string $name) => substr($cache->store($name)->getStore()->valuesBucket(), strlen("laravel:$this->prefix"));
+            return array_map($findSuffix, ['coatcheck', 'twin', 'far']);
+        };
+        self::assertSame(['', '', '#server:far'], $locate('10.0.0.2', true));
+        self::assertSame(['', '', '#server:far'], $locate('redis2.internal', true));
+        self::assertSame(['#server:default', '#server:default', ''], $locate('10.0.0.2', false), 'state keeps its name');
+    }
+
+    public function testLineOfAnImportSwitchesOnlyTheApplicationThatItNames(): void
+    {
+        putenv("COATCHECK_SWITCH=laravel:shop:$this->prefix");
+        try {
+            foreach (['shop' => 'coatcheck', 'blog' => 'file'] as $name => $driver) {
+                $app = $this->createApplication(['coatcheck.prefix' => $name, 'coatcheck.session' => [], 'session.driver' => 'file']);
+                self::assertSame($driver, $app->make('session')->getDefaultDriver());
+            }
+        } finally {
+            putenv('COATCHECK_SWITCH');
+        }
+    }
+
     public function testSettingsInReadmeKeepQueuedJobs(): void
     {
         self::assertSame(1, preg_match('/```ini(.*?)```/s', file_get_contents(__DIR__ . '/../README.md'), $block));
@@ -131,8 +165,8 @@ final class PrefixTest extends DifferentialTestCase
     /** @param array<string, mixed> $settings */
     private function createPrefixedHost(string $name, int $number, array $settings = []): Application
     {
-        $_SERVER['COATCHECK_PREFIX'] = $name;
-        return $this->createHost('coatcheck', $number, $settings + ['coatcheck.session.prefix' => null]);
+        $_SERVER['COATCHECK_PREFIX'] = $name ?: 'empty';
+        return $this->createHost('coatcheck', $number, $settings + ['coatcheck.prefix' => $name, 'coatcheck.session.prefix' => null]);
     }
 
     /** @return array<string, int|bool> results that differ if an earlier visit used the same keys */

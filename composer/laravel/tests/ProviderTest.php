@@ -4,12 +4,16 @@ declare(strict_types=1);
 
 namespace Coatcheck\Laravel\Tests;
 
+use Coatcheck\Client\Client;
 use Coatcheck\Client\ClientInterface;
+use Coatcheck\Client\ExceptionFactory;
 use Coatcheck\Client\SessionHandle;
 use Coatcheck\Client\Tests\Support\Daemon;
+use Coatcheck\Client\Transport\TransportInterface;
 use Coatcheck\Laravel\ClientRegistry;
 use Coatcheck\Laravel\CoatcheckServiceProvider;
 use Coatcheck\Laravel\Tests\Support\LaravelTestCase;
+use Coatcheck\RefusedException;
 use Illuminate\Cache\Events\CacheHit;
 use Illuminate\Console\Application as Artisan;
 use Illuminate\Contracts\Foundation\MaintenanceMode;
@@ -118,6 +122,30 @@ final class ProviderTest extends LaravelTestCase
         [$code, $json] = $this->artisan('coatcheck:status', ['--json' => true]);
         self::assertSame(0, $code);
         self::assertArrayHasKey('uptime_ms', json_decode($json, true));
+    }
+
+    public function testStatusFailsIfPagesWouldBeRefused(): void
+    {
+        $causes = [
+            'COATCHECK_PREFIX is not set' => ['coatcheck.prefix' => null],
+            'has tenants' => ['multitenancy.current_tenant_container_key' => 'currentTenant'],
+            'nothing names them' => ['coatcheck.tenants' => 'cache'],
+        ];
+        foreach ($causes as $cause => $config) {
+            $this->app = $this->createApplication($config);
+            [$code, $output] = $this->artisan('coatcheck:status');
+            self::assertSame([1, true], [$code, str_contains($output, $cause)], $output);
+        }
+    }
+
+    public function testStatusFailsForAUserThatIsDeniedValues(): void
+    {
+        $transport = $this->createStub(TransportInterface::class);
+        $transport->method('call')->willReturnCallback(fn (string $method, array $params) => str_starts_with($method, 'kv.')
+            ? throw ExceptionFactory::create(RefusedException::class, 'set site_user', ['reason' => 'not_site_user'])
+            : $this->client()->call($method, $params));
+        $this->app->make(ClientRegistry::class)->useFake(new Client($transport));
+        self::assertSame([1, "set site_user\n"], $this->artisan('coatcheck:status'));
     }
 
     public function testStatusShowsLockingMode(): void

@@ -130,6 +130,7 @@ final class TenancyTest extends DifferentialTestCase
     public function testApplicationCanSeparateTenantsItself(): void
     {
         $worker = (new Site($this->createUnblockedHost('coatcheck', 0)))->app;
+        $worker->make('config')->set('coatcheck.tenants', 'shared');
         $worker->make('auth')->guard();
         $worker->make('redirect');
         $limiter = $worker->make(RateLimiter::class);

@@ -7,7 +7,6 @@ namespace Coatcheck\Laravel\Tests;
 use Coatcheck\Client\Tests\Support\Thrown;
 use Coatcheck\InvalidArgumentException;
 use Coatcheck\Laravel\Tests\Support\DifferentialTestCase;
-use Illuminate\Cache\CacheManager;
 use Illuminate\Cache\RateLimiter;
 use Illuminate\Database\Eloquent\Model;
 use Illuminate\Foundation\Application;
@@ -18,7 +17,7 @@ use Illuminate\Session\SessionManager;
 use Illuminate\Session\Store;
 use PHPUnit\Framework\Attributes\DataProvider;
 
-/** Tests COATCHECK_TENANTS with the calls that stancl/tenancy, spatie/laravel-multitenancy and applications make. */
+/** Tests COATCHECK_TENANTS in an application that switches its tenants itself. */
 final class TenantSwitchTest extends DifferentialTestCase
 {
     private const ID = 'tenancy000000000000000000000000000000000';
@@ -26,6 +25,7 @@ final class TenantSwitchTest extends DifferentialTestCase
     private const SECOND_VISIT = [2, 2, 2, 2, 2, false];
 
     protected ?bool $locking = null;
+    private ?string $tenant = null;
 
     /** @return iterable<string, array{\Closure(Application, ?string): mixed}> */
     public static function provideSwitches(): iterable
@@ -44,7 +44,7 @@ final class TenantSwitchTest extends DifferentialTestCase
 
     /** @dataProvider provideSwitches */
     #[DataProvider('provideSwitches')]
-    public function testSeparateFollowsTheSwitchInEveryRuntime(\Closure $switch): void
+    public function testSeparateFollowsTheTenantInEveryRuntime(\Closure $switch): void
     {
         $worker = $this->boot('separate');
         // A worker has created its drivers before the first switch.
@@ -56,9 +56,9 @@ final class TenantSwitchTest extends DifferentialTestCase
             foreach ($runtimes as $number => $createApplication) {
                 $app = $createApplication();
                 Application::setInstance($app);
-                $switch($app, $tenant);
+                $switch($app, $this->tenant = $tenant);
                 self::assertSame([...array_fill(0, 5, $number + 1), $number === 0], $this->recordVisit($app), "tenant $tenant, runtime $number");
-                $switch($app, null);
+                $switch($app, $this->tenant = null);
             }
         }
         self::assertSame("laravel:shop_$this->prefix", $worker->make('session')->getHandler()->prefix(), 'the central site keeps its sessions');
@@ -67,12 +67,14 @@ final class TenantSwitchTest extends DifferentialTestCase
 
     /** @dataProvider provideSwitches */
     #[DataProvider('provideSwitches')]
-    public function testSessionAfterASwitchNeedsTheSetting(\Closure $switch): void
+    public function testSessionAfterASwitchNeedsATenantOrTheSetting(\Closure $switch): void
     {
-        $undecided = $this->boot(null);
-        $switch($undecided, 'a');
-        $message = Thrown::by(fn () => $this->recordVisit($undecided), InvalidArgumentException::class)->getMessage();
-        self::assertMatchesRegularExpression('/COATCHECK_TENANTS=separate.*COATCHECK_TENANTS=shared/', $message);
+        foreach ([null, 'separate'] as $setting) {
+            $unnamed = $this->boot($setting);
+            $switch($unnamed, 'a');
+            $message = Thrown::by(fn () => $this->recordVisit($unnamed), InvalidArgumentException::class)->getMessage();
+            self::assertMatchesRegularExpression('/names no tenant.*COATCHECK_TENANTS=separate.*COATCHECK_TENANTS=shared/', $message);
+        }
 
         foreach (['a' => self::FIRST_VISIT, 'b' => self::SECOND_VISIT] as $tenant => $expected) {
             $shared = $this->boot(' Shared');
@@ -85,6 +87,7 @@ final class TenantSwitchTest extends DifferentialTestCase
     {
         $worker = $this->boot('separate');
         foreach ([['a', self::FIRST_VISIT], ['b', self::FIRST_VISIT], ['a', self::SECOND_VISIT]] as [$tenant, $expected]) {
+            $this->tenant = $tenant;
             $worker->make('cache')->store()->setPrefix($this->prefix . $tenant);
             $worker->make('cache')->store('own')->setPrefix("{$this->prefix}own$tenant");
             self::assertSame($expected, $this->recordVisit($worker));
@@ -118,43 +121,29 @@ final class TenantSwitchTest extends DifferentialTestCase
         self::assertCount(1, $this->log->lines);
     }
 
-    public function testSignalsGlobalCacheAndStanclsTagStayShared(): void
+    public function testOtherSessionTableIsRefusedDespiteAConstantPrefix(): void
     {
-        $app = $this->boot('separate', ['tenancy' => [
-            'bootstrappers' => ['Stancl\Tenancy\Bootstrappers\CacheTenancyBootstrapper'], 'cache' => ['tag_base' => 'tenant'],
-        ]]);
-        $app->bind('globalCache', static fn () => new CacheManager($app));
-        $cache = $app->make('cache')->store();
-        $shared = ['illuminate:queue:restart' => 1, 'illuminate:foundation:down' => 1, '_tenancy_resolver:domain' => 1];
-        $cache->putMany($shared + ['global' => 1], 60);
-        $cache->tags('tenant-settings')->put('key', 'central');
+        $app = $this->boot(null);
+        $app->make('config')->set(['cache.prefix' => "{$this->prefix}constant", 'session.table' => 'sessions_a']);
+        self::assertStringContainsString('session.table', Thrown::by(fn () => $this->recordVisit($app), InvalidArgumentException::class)->getMessage());
+    }
 
-        self::switchDatabase($app, 'a');
-        $app->instance('Stancl\Tenancy\Contracts\Tenant', new class {
-            public function getTenantKey(): string
-            {
-                return 'a';
-            }
-        });
-        self::assertSame($shared + ['global' => null], $cache->many([...array_keys($shared), 'global']));
-        self::assertSame(1, $app->make('globalCache')->get('global'));
-        self::assertNull($cache->tags('tenant-settings')->get('key'));
-        $cache->tags('tenanta')->put('key', 'tagged');
-        $cache->forever('illuminate:queue:restart', 2);
-
-        self::switchDatabase($app, null);
-        self::assertSame(['tagged', 2], [$cache->tags('tenanta')->get('key'), $cache->get('illuminate:queue:restart')]);
+    public function testBindingThatUsesTheCacheIsRefused(): void
+    {
+        $app = $this->boot('separate');
+        $app->bind('coatcheck.tenant', static fn () => $app->make('cache')->get('tenant'));
+        self::assertStringContainsString('must not use', Thrown::by(fn () => $this->recordVisit($app), InvalidArgumentException::class)->getMessage());
     }
 
     public function testJobEndsOnlyTheCurrentTenantsSessions(): void
     {
         $worker = $this->boot('separate');
         foreach (['a', 'b'] as $tenant) {
-            self::switchDatabase($worker, $tenant);
+            self::switchDatabase($worker, $this->tenant = $tenant);
             self::serveUnblocked($worker, self::ID, static fn (Store $session) => $session->put('login_web_' . sha1('guard'), 1));
         }
         foreach (['a', 'b'] as $tenant) {
-            self::switchDatabase($worker, $tenant);
+            self::switchDatabase($worker, $this->tenant = $tenant);
             self::assertSame(1, $worker->make('session')->getHandler()->userSessions(1)->endAll());
         }
     }
@@ -165,7 +154,7 @@ final class TenantSwitchTest extends DifferentialTestCase
         $app->singleton('session', static fn () => new class ($app) extends SessionManager {
         });
         $app->make('session')->driver();
-        self::switchDatabase($app, 'a');
+        $this->tenant = 'a';
         self::assertStringContainsString('forgetDrivers', Thrown::by(fn () => $this->recordVisit($app), InvalidArgumentException::class)->getMessage());
     }
 
@@ -173,7 +162,7 @@ final class TenantSwitchTest extends DifferentialTestCase
     {
         foreach (['seperate', true] as $value) {
             $error = Thrown::by(fn () => $this->boot($value)->make('cache')->store(), InvalidArgumentException::class);
-            self::assertStringContainsString('expected separate or shared', $error->getMessage());
+            self::assertStringContainsString('is not valid', $error->getMessage());
         }
     }
 
@@ -195,6 +184,9 @@ final class TenantSwitchTest extends DifferentialTestCase
                 'redis' => ['options' => ['prefix' => 'shop_'], 'default' => ['host' => self::redisSocket(), 'port' => 0]],
             ],
         ]);
+        if ($tenants === 'separate') {
+            $app->bind('coatcheck.tenant', fn () => $this->tenant);
+        }
         return tap($app)->register(RedisServiceProvider::class);
     }
 

@@ -455,9 +455,9 @@ func (i *importer) printSettings(out io.Writer, prefix string) {
 			fmt.Sprintf("coatcheck.prefix = %q", i.prefix),
 		}
 	case migrate.Laravel:
-		place = "a php-fpm pool that serves no other Laravel application, after php artisan config:clear"
-		socket = "env[COATCHECK_DSN] = %q"
-		lines = []string{"env[SESSION_DRIVER] = coatcheck", fmt.Sprintf("env[COATCHECK_SESSION_PREFIX] = %q", prefix)}
+		place = "the application's php-fpm pool, where they switch only the application with this session_prefix"
+		socket = "; its .env must have COATCHECK_DSN=%q"
+		lines = []string{fmt.Sprintf("env[COATCHECK_SWITCH] = %q", prefix)}
 	case migrate.Symfony:
 		place = "config/packages; deploy them as in /usr/share/doc/coatcheck/migration.md"
 		socket = "    dsn: %q"

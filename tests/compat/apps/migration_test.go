@@ -48,9 +48,13 @@ func TestMigration_KeepsUsersLoggedIn(t *testing.T) {
 
 			output := s.runCLI("2 copied", append([]string{"import", "--once"}, args...))
 			imported := maps.Clone(env)
-			imported["SESSION_DRIVER"] = "coatcheck"
 			imported["SHOP_SESSIONS"] = "coatcheck"
-			imported["COATCHECK_SESSION_PREFIX"] = printedPrefix.FindStringSubmatch(output)[1]
+			imported["COATCHECK_SESSION_PREFIX"] = "shop"
+			if prefix := printedPrefix.FindStringSubmatch(output)[1]; tc.app == "laravel" {
+				imported["COATCHECK_SWITCH"] = prefix
+			} else {
+				imported["COATCHECK_SESSION_PREFIX"] = prefix
+			}
 			s.deploy(imported)
 			user.expectBody("/count", "2")
 			leaver.expectBody("/logout", "logged out")
@@ -64,7 +68,7 @@ func TestMigration_KeepsUsersLoggedIn(t *testing.T) {
 	}
 }
 
-var printedPrefix = regexp.MustCompile(`(?:COATCHECK_SESSION_PREFIX\] = |  prefix: )"(.*)"`)
+var printedPrefix = regexp.MustCompile(`(?:COATCHECK_SWITCH\] = |  prefix: )"(.*)"`)
 
 // deploy replaces the pool with one that has another environment.
 func (s *site) deploy(env map[string]string) {

@@ -9,7 +9,6 @@ use Coatcheck\Client\ClientInterface;
 use Coatcheck\Client\Process;
 use Coatcheck\Client\SessionHandle;
 use Coatcheck\Client\Token;
-use Coatcheck\Client\Transport\Protocol;
 use Coatcheck\ConnectionException;
 use Coatcheck\Exception;
 use Coatcheck\Laravel\Session\RequestTracker;
@@ -52,6 +51,7 @@ final class CoatcheckLock extends Lock
     /**
      * @param int|float $seconds the TTL; 0 for no expiry
      * @param string|null $owner the owner token; random by default
+     * @param string|null $originBucket where the dispatcher of the running unique job has taken this lock
      */
     public function __construct(
         private readonly ClientInterface $client,
@@ -59,8 +59,9 @@ final class CoatcheckLock extends Lock
         string $name,
         $seconds,
         $owner = null,
+        private readonly ?string $originBucket = null,
     ) {
-        parent::__construct($name, $seconds, (string) ($owner ?? Token::random()));
+        parent::__construct(self::toName($name), $seconds, (string) ($owner ?? Token::random()));
         $this->ownerToken = Arguments::toToken($this->owner);
     }
 
@@ -68,10 +69,10 @@ final class CoatcheckLock extends Lock
      * Replaces the ID in a "session:<ID>" lock name, as used by Route::block(), with its handle.
      * Lock names are visible to operators, and a session ID is a credential.
      */
-    public static function redactName(string $name): string
+    public static function toName(string $name): string
     {
         $prefix = 'session:';
-        return str_starts_with($name, $prefix) ? $prefix . SessionHandle::of(substr($name, strlen($prefix))) : $name;
+        return Arguments::toKey(str_starts_with($name, $prefix) ? $prefix . SessionHandle::of(substr($name, strlen($prefix))) : $name);
     }
 
     /** @throws Exception if the request fails */
@@ -138,15 +139,18 @@ final class CoatcheckLock extends Lock
      */
     public function forceRelease()
     {
+        $bucket = $this->holdToken === null ? $this->originBucket ?? $this->bucket : $this->bucket;
         if (self::isInWebRequest()) {
-            $this->client->forceReleaseLock($this->name, $this->bucket);
+            $this->client->forceReleaseLock($this->name, $bucket);
             return;
         }
         $fencingTokens = null;
-        $attempt = function () use (&$fencingTokens): bool {
+        $attempt = function () use ($bucket, &$fencingTokens): bool {
             // By the next attempt, another process may have acquired the lock, which it must keep.
-            $fencingTokens ??= $this->listFencingTokens();
-            array_walk($fencingTokens, fn (int $fencingToken) => $this->releaseHolder($fencingToken));
+            $fencingTokens ??= array_column($this->client->lockInfo($this->name, '', $bucket)['holders'] ?? [], 'fencing_token');
+            foreach ($fencingTokens as $fencingToken) {
+                $this->client->call('lock.force_release', ['name' => $this->name, 'bucket' => $bucket, 'fencing_token' => $fencingToken]);
+            }
             return true;
         };
         try {
@@ -213,21 +217,6 @@ final class CoatcheckLock extends Lock
     {
         $info = $this->client->lockInfo($this->name, $this->ownerToken, $this->bucket);
         return $info === null ? null : ($info['owned'] ? $this->owner : '');
-    }
-
-    /** @return list<int> */
-    private function listFencingTokens(): array
-    {
-        return array_column($this->client->lockInfo($this->name, '', $this->bucket)['holders'] ?? [], 'fencing_token');
-    }
-
-    private function releaseHolder(int $fencingToken): void
-    {
-        if (Protocol::supports($this->client->getTransport(), Protocol::SINCE_0_2)) {
-            $this->client->call('lock.force_release', ['name' => $this->name, 'bucket' => $this->bucket, 'fencing_token' => $fencingToken]);
-        } elseif (in_array($fencingToken, $this->listFencingTokens(), true)) {
-            $this->client->forceReleaseLock($this->name, $this->bucket); // an older daemon cannot compare it atomically
-        }
     }
 
     private static function isInWebRequest(): bool

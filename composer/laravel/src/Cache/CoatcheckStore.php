@@ -21,7 +21,7 @@ use Illuminate\Contracts\Cache\LockProvider;
  * - Each keyspace and prefix has its own bucket, so flush() does not affect other applications.
  * - Locks are stored separately from values and are never flushed with them or evicted.
  * - A full daemon evicts what put() and forever() wrote, but not what add() and increment() did.
- *   It evicts what forever() wrote last, because that often lists the other entries.
+ *   It evicts what forever() wrote last, because that often lists the other entries, and likewise small values.
  * - Integers are stored in decimal, so put(), increment() and get() interoperate.
  * - Connection errors throw; they are never reported as cache misses.
  */
@@ -29,6 +29,12 @@ final class CoatcheckStore extends TaggableStore implements LockProvider, Flushe
 {
     /** The daemon's maximum page size for listing locks. */
     private const LOCK_PAGE_SIZE = 10_000;
+
+    private const MAX_SMALL_BYTES = 256;
+    private const MAX_SMALL_VALUES_PER_CALL = 1000;
+
+    /** Begins the names of the scheduler's mutexes, including those of onOneServer(). */
+    private const SCHEDULER_PREFIX = 'framework/schedule-';
 
     private readonly Serializer $serializer;
 
@@ -86,7 +92,7 @@ final class CoatcheckStore extends TaggableStore implements LockProvider, Flushe
             $storedKeys[$i] = Arguments::toKey($key);
         }
         $stored = $this->selectBuckets()->values->mget($storedKeys);
-        foreach ($this->locator?->followsTenants() ? array_filter($storedKeys, self::isGlobal(...)) : [] as $key) {
+        foreach ($this->locator?->isSeparate ? array_filter($storedKeys, self::isGlobal(...)) : [] as $key) {
             $stored[$key] = $this->selectBuckets($key)->values->get($key);
         }
         $values = [];
@@ -104,11 +110,14 @@ final class CoatcheckStore extends TaggableStore implements LockProvider, Flushe
     public function put($key, $value, $seconds)
     {
         $key = Arguments::toKey($key);
-        return $this->selectWriter($key)->set($key, $this->serialize($value), Arguments::toTtlSeconds($seconds));
+        $stored = $this->serialize($value);
+        return $this->mayBeState($stored)
+            ? $this->selectWriter($key)->call('kv.set', ['key' => $key, 'value' => $stored, 'evict_last' => true] + Arguments::toTtlParams($seconds))
+            : $this->selectWriter($key)->set($key, $stored, Arguments::toTtlSeconds($seconds));
     }
 
     /**
-     * Stores many values in one round trip.
+     * Stores many values, in one round trip for the small ones and one for the others.
      *
      * @param array<array-key, mixed> $values
      * @param int|float $seconds
@@ -121,7 +130,13 @@ final class CoatcheckStore extends TaggableStore implements LockProvider, Flushe
         foreach ($values as $key => $value) {
             $stored[Arguments::toKey($key)] = $this->serialize($value);
         }
-        return $this->selectBuckets()->evictableValues->mset($stored, Arguments::toTtlSeconds($seconds));
+        $writer = $this->selectBuckets()->evictableValues;
+        $small = array_filter($stored, $this->mayBeState(...));
+        foreach (array_chunk($small, self::MAX_SMALL_VALUES_PER_CALL, preserve_keys: true) as $chunk) {
+            $params = ['keys' => array_map(strval(...), array_keys($chunk)), 'values' => array_values($chunk), 'evict_last' => true];
+            $writer->call('kv.mset', $params + Arguments::toTtlParams($seconds));
+        }
+        return $writer->mset(array_diff_key($stored, $small), Arguments::toTtlSeconds($seconds));
     }
 
     /**
@@ -171,12 +186,7 @@ final class CoatcheckStore extends TaggableStore implements LockProvider, Flushe
     public function forever($key, $value)
     {
         $key = Arguments::toKey($key);
-        $stored = $this->serialize($value);
-        $isCacheEntry = $this->evictable && !self::isFrameworkState($key);
-        if (!$isCacheEntry || !Protocol::supports($this->client->getTransport(), Protocol::SINCE_0_2)) {
-            return $this->selectWriter($key)->set($key, $stored);
-        }
-        return $this->selectWriter($key)->call('kv.set', ['key' => $key, 'value' => $stored, 'evict_last' => true]);
+        return $this->selectWriter($key)->call('kv.set', ['key' => $key, 'value' => $this->serialize($value), 'evict_last' => true]);
     }
 
     /**
@@ -202,7 +212,7 @@ final class CoatcheckStore extends TaggableStore implements LockProvider, Flushe
 
     /**
      * Flushes this prefix, including tagged values, in constant time. Locks, sessions and other
-     * prefixes are not affected. Index entries remain until they expire or their tag is flushed.
+     * prefixes are not affected, except the tenants' if none is current. Index entries remain until they expire or their tag is flushed.
      *
      * @throws CoatcheckException if the request fails
      */
@@ -213,6 +223,11 @@ final class CoatcheckStore extends TaggableStore implements LockProvider, Flushe
             ['kv.flush', ['bucket' => $this->tagsBucket()]],
             ['kv.flush', ['bucket' => $this->valuesBucket()]],
         ]);
+        $this->locator?->flushTenants();
+        $tag = $this->locator?->findTenantsTag();
+        if ($tag !== null) {
+            $this->tags($tag)->flush();
+        }
         return true;
     }
 
@@ -225,10 +240,12 @@ final class CoatcheckStore extends TaggableStore implements LockProvider, Flushe
     public function tags($names)
     {
         $names = \is_array($names) ? $names : func_get_args();
-        $centralBuckets = $this->locator?->locateTagged($names);
-        $store = $centralBuckets === null ? $this : $this->withBuckets($centralBuckets);
+        $tag = $this->locator?->findTenantsTag();
+        $store = $tag !== null && in_array($tag, $names, true)
+            ? $this->withBuckets($this->locator->locateTagged(fn (Buckets $buckets) => $this->withBuckets($buckets)->tags($tag)->flush()))
+            : $this;
         $tags = new CoatcheckTagSet($store, $names);
-        return new CoatcheckTaggedCache(new TaggedStore($store, $tags), $tags);
+        return new CoatcheckTaggedCache(new TaggedStore($store, $tags, $this), $tags);
     }
 
     /**
@@ -242,14 +259,54 @@ final class CoatcheckStore extends TaggableStore implements LockProvider, Flushe
      */
     public function lock($name, $seconds = 0, $owner = null)
     {
-        $name = Arguments::toKey(CoatcheckLock::redactName((string) $name));
-        return new CoatcheckLock($this->client, $this->locksBucket(), $name, $seconds, $owner);
+        $bucket = $this->selectBuckets((string) $name)->locksName;
+        $origins = $this->locator?->exchangeLockOrigins($bucket) ?? [];
+        // Laravel may release a unique job's lock by its name alone.
+        $origin = str_starts_with((string) $name, 'laravel_unique_job:') ? $origins[0] ?? null : null;
+        return new CoatcheckLock($this->client, $bucket, (string) $name, $seconds, $owner, $origin);
     }
 
-    /** @throws InvalidArgumentException see lock() */
+    /**
+     * In a job, it also finds a lock that the dispatcher has taken as another tenant.
+     *
+     * @throws InvalidArgumentException see lock()
+     * @throws CoatcheckException if a request fails
+     */
     public function restoreLock($name, $owner)
     {
-        return $this->lock($name, 0, $owner);
+        $bucket = $this->selectBuckets((string) $name)->locksName;
+        foreach (array_diff($this->locator?->exchangeLockOrigins($bucket) ?? [], [$bucket]) as $origin) {
+            $lock = new CoatcheckLock($this->client, $origin, (string) $name, 0, $owner);
+            if ($lock->isOwnedByCurrentProcess()) {
+                $this->locator?->exchangeLockOrigins($origin); // the job may hand it on
+                return $lock;
+            }
+        }
+        return new CoatcheckLock($this->client, $bucket, (string) $name, 0, $owner);
+    }
+
+    /**
+     * Returns the bucket for the scheduler's mutexes.
+     *
+     * @internal
+     *
+     * @throws InvalidArgumentException see lock()
+     */
+    public function schedulerBucket(): string
+    {
+        return $this->selectBuckets(self::SCHEDULER_PREFIX)->locksName;
+    }
+
+    /**
+     * Reports whether a lock of the tagged cache is still held in the bucket that release 0.2 has used.
+     *
+     * @internal
+     *
+     * @throws CoatcheckException if a request fails
+     */
+    public function hasFormerLock(string $name, string $bucket): bool
+    {
+        return $this->locator?->hasFormerLock(CoatcheckLock::toName($name), $bucket) ?? false;
     }
 
     /**
@@ -342,6 +399,19 @@ final class CoatcheckStore extends TaggableStore implements LockProvider, Flushe
         return $this->serializer->serialize($value);
     }
 
+    /**
+     * Reports whether a value with a TTL is evicted last, because it may be a code, a count or a revocation.
+     * In an older daemon, a flood of these would displace the values of forever().
+     *
+     * @internal
+     *
+     * @throws CoatcheckException if the daemon cannot be reached
+     */
+    public function mayBeState(string $stored): bool
+    {
+        return \strlen($stored) <= self::MAX_SMALL_BYTES && Protocol::supports($this->client->getTransport(), Protocol::SINCE_0_3);
+    }
+
     private function withBuckets(Buckets $buckets): self
     {
         $store = new self($this->client, $this->getPrefix(), $this->allowedClasses, $this->evictable);
@@ -355,7 +425,12 @@ final class CoatcheckStore extends TaggableStore implements LockProvider, Flushe
         if ($this->locator === null) {
             return $this->buckets ??= new Buckets($this->client, $this->prefix, $this->prefix, $this->evictable);
         }
-        return self::isGlobal($key) ? $this->locator->locateGlobal() : $this->locator->locate();
+        return match (true) {
+            $this->locator->isSeparate === null => $this->locator->locate(),
+            $this->locator->isSeparate && self::isGlobal($key) => $this->locator->locateCentral(),
+            \str_starts_with($key, self::SCHEDULER_PREFIX) => $this->locator->locateScheduler(),
+            default => $this->locator->locate(),
+        };
     }
 
     /** stancl/tenancy reads its cache of tenants before the switch, and invalidates it after. */

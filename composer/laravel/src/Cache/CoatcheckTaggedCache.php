@@ -50,7 +50,7 @@ final class CoatcheckTaggedCache extends TaggedCache
     /** @return CoatcheckStore the store without tags, as with Laravel's drivers */
     public function getStore()
     {
-        return $this->store->store;
+        return $this->store->untagged;
     }
 
     /**

@@ -8,9 +8,8 @@ use Coatcheck\InvalidArgumentException;
 use Coatcheck\Laravel\ClientRegistry;
 use Coatcheck\Laravel\Keyspace\KeyspaceClaims;
 use Coatcheck\Laravel\Session\RequestTracker;
-use Coatcheck\Laravel\Tenancy\Mode;
+use Coatcheck\Laravel\Tenancy\SwitchDetector;
 use Coatcheck\Laravel\Tenancy\Tenancy;
-use Coatcheck\Laravel\Tenancy\Tenant;
 use Illuminate\Cache\CacheManager;
 use Illuminate\Config\Repository as Config;
 use Illuminate\Contracts\Events\Dispatcher;
@@ -47,19 +46,15 @@ final class RepositoryFactory
     {
         $config = $app->make('config');
         $tenancy = $app->make(Tenancy::class);
-        $isWebRequest = $app->make(RequestTracker::class)->isHandlingRequest() || !$app->runningInConsole();
-        if ($isWebRequest && !$this->isGlobal) {
-            $tenancy->warnIfUndecided($settings);
+        $isSeparate = $this->isGlobal ? false : Tenancy::separates($config, 'cache');
+        // Only a warning, because the switch may be to a report's database, on a rare page.
+        $problem = $isSeparate === null && !$tenancy->hasTenants() ? SwitchDetector::explainSwitch($tenancy, ofSessions: false) : null;
+        if ($problem !== null && ($app->make(RequestTracker::class)->isHandlingRequest() || !$app->runningInConsole())) {
+            $app->make('log')->warning($problem);
         }
         $client = $app->make(ClientRegistry::class)->get($settings['dsn'] ?? null);
         $storeSettings = new StoreSettings($settings, $app, $tenancy->boot);
-        $locator = new BucketLocator(
-            $client,
-            $storeSettings,
-            $app->make(KeyspaceClaims::class),
-            new Tenant(new Config($config->all())),
-            !$this->isGlobal && $tenancy->mode() === Mode::Separate ? $tenancy : null,
-        );
+        $locator = new BucketLocator($client, $storeSettings, $app->make(KeyspaceClaims::class), $tenancy, new Config($config->all()), $isSeparate);
         $allowedClasses = $config->get('cache.serializable_classes') ?? true;
         $store = new CoatcheckStore($client, allowedClasses: $allowedClasses, evictable: $storeSettings->isEvictable(), locator: $locator);
         /** @psalm-suppress TooManyArguments Laravel 8 ignores the settings, which later versions take */

@@ -18,7 +18,8 @@ use Illuminate\Contracts\Cache\Store;
  */
 final class TaggedStore implements Store, FlushesLocks
 {
-    public function __construct(public readonly CoatcheckStore $store, private readonly CoatcheckTagSet $tags)
+    /** @param CoatcheckStore $store has the values. It differs from $untagged if a tag separates the tenants */
+    public function __construct(private readonly CoatcheckStore $store, private readonly CoatcheckTagSet $tags, public readonly CoatcheckStore $untagged)
     {
     }
 
@@ -117,13 +118,13 @@ final class TaggedStore implements Store, FlushesLocks
 
     public function tags($names)
     {
-        return $this->store->tags(is_array($names) ? $names : func_get_args());
+        return $this->untagged->tags(is_array($names) ? $names : func_get_args());
     }
 
     /** @throws \Coatcheck\Exception if the request fails */
     public function flushLocks(): bool
     {
-        return $this->store->flushLocks();
+        return $this->untagged->flushLocks();
     }
 
     public function hasSeparateLockStore(): bool
@@ -139,7 +140,9 @@ final class TaggedStore implements Store, FlushesLocks
     /** Forwards the methods that do not depend on tags, such as lock(). */
     public function __call(string $method, array $arguments): mixed
     {
-        return $this->store->$method(...$arguments);
+        $isLock = $this->store !== $this->untagged && ($method === 'lock' || $method === 'restoreLock');
+        $isFormer = $isLock && $this->untagged->hasFormerLock((string) ($arguments[0] ?? $arguments['name']), $this->store->locksBucket());
+        return ($isFormer ? $this->store : $this->untagged)->$method(...$arguments);
     }
 
     /**
@@ -156,6 +159,7 @@ final class TaggedStore implements Store, FlushesLocks
             $itemKey = Arguments::toKey(TagIndex::itemKey($ids, $key));
             $itemKeys[] = $itemKey;
             $params = ['key' => $itemKey, 'value' => $this->store->serialize($value)];
+            $params += $ttl !== [] && $this->store->mayBeState($params['value']) ? ['evict_last' => true] : [];
             $calls[] = ['kv.set', ['bucket' => $this->store->valuesBucket()] + $params + $options];
             array_push($calls, ...TagIndex::buildInsertCalls($itemKey, $ids, $options));
         }

@@ -6,7 +6,7 @@ namespace Coatcheck\Laravel\Console;
 
 use Coatcheck\Exception as CoatcheckException;
 use Coatcheck\Laravel\ClientRegistry;
-use Coatcheck\Laravel\Keyspace\DefaultPrefix;
+use Coatcheck\Laravel\Keyspace\RedisKeyspace;
 use Illuminate\Contracts\Config\Repository as Config;
 
 /**
@@ -31,7 +31,7 @@ final class AboutSection
         return [
             'Daemon' => $daemon,
             'Extension' => phpversion('coatcheck') ?: 'not loaded',
-            'Session Prefix' => DefaultPrefix::select($this->config),
+            'Session Prefix' => RedisKeyspace::nameSessions($this->config),
         ];
     }
 }

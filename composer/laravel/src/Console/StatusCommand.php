@@ -25,7 +25,7 @@ final class StatusCommand extends Command
 
     protected $description = 'Show the status of the coatcheck daemon and the active drivers';
 
-    /** @throws \Coatcheck\InvalidArgumentException if the DSN, a client option or the migration is invalid, or no prefix is set */
+    /** @throws \Coatcheck\InvalidArgumentException if the DSN, a client option or the migration is invalid */
     public function handle(ClientRegistry $clients): int
     {
         $config = $this->laravel->make('config');
@@ -33,9 +33,12 @@ final class StatusCommand extends Command
         if ($stage !== null) {
             $this->laravel->make('session')->driver(); // throws if the driver cannot be wrapped
         }
+        $sessions = $this->laravel->make(CoatcheckSessionHandler::class);
         try {
             $status = $clients->get($this->option('dsn'))->status();
-        } catch (CoatcheckException $e) {
+            $clients->get($this->option('dsn'))->exists('coatcheck:status'); // fails for a Unix user that is denied values
+            $hints = $this->option('dsn') ? [] : $this->checkDrivers($clients, $sessions);
+        } catch (ExceptionInterface $e) {
             $this->error($e->getMessage());
             return 1;
         }
@@ -47,7 +50,6 @@ final class StatusCommand extends Command
         $store = $config->get('cache.default');
         $status['cache'] = $config->get("cache.stores.$store.driver", $store);
         $status['session'] = $config->get('session.driver');
-        $sessions = $this->laravel->make(CoatcheckSessionHandler::class);
         $status['session_prefix'] = $sessions->prefix();
         $status['session_locking'] = $sessions->lockingMode();
         $this->table(['Name', 'Value'], array_map(
@@ -55,7 +57,7 @@ final class StatusCommand extends Command
             array_keys($status),
             $status,
         ));
-        $this->printInspectionCommands($clients, $sessions->prefix());
+        $this->output->writeln($hints, OutputInterface::OUTPUT_RAW);
         if ($status['session'] !== 'coatcheck' && $stage === null) {
             $this->warn("The default session driver is {$status['session']}. Changing it logs every user out.");
             $this->explainSwitch('SESSION_DRIVER', 'migrate the sessions first, with dual writes or coatcheck import');
@@ -73,20 +75,24 @@ final class StatusCommand extends Command
         $this->line("  On a new one, set $variable=coatcheck in .env and run: php artisan config:clear");
     }
 
-    private function printInspectionCommands(ClientRegistry $clients, string $sessionPrefix): void
+    /**
+     * Makes the checks of a page.
+     *
+     * @return list<string> the commands that show the sessions and the values
+     */
+    private function checkDrivers(ClientRegistry $clients, CoatcheckSessionHandler $sessions): array
     {
-        $lines = [(new InspectionCommands($clients->get()))->listSessions($sessionPrefix)];
+        $sessions->assertMayStart();
+        $lines = ['To look inside:', (new InspectionCommands($clients->get()))->listSessions($sessions->prefix())];
         foreach ($this->laravel->make('config')->get('cache.stores', []) as $name => $settings) {
+            $store = ($settings['driver'] ?? null) === 'coatcheck' ? $this->laravel->make('cache')->store($name)->getStore() : null;
             try {
-                $store = ($settings['driver'] ?? null) === 'coatcheck' ? $this->laravel->make('cache')->store($name)->getStore() : null;
-                if ($store instanceof CoatcheckStore) {
-                    $lines[] = (new InspectionCommands($clients->get($settings['dsn'] ?? null)))->scanBucket($store->valuesBucket());
-                }
-            } catch (ExceptionInterface $e) {
-                $this->warn("The cache store $name is unusable: {$e->getMessage()}");
+                $lines[] = $store instanceof CoatcheckStore ? (new InspectionCommands($store->client()))->scanBucket($store->valuesBucket()) : $lines[0];
+            } catch (CoatcheckException $e) {
+                $lines[] = "The cache store $name is unusable: {$e->getMessage()}";
             }
         }
-        $this->output->writeln(['To look inside:', ...array_unique($lines)], OutputInterface::OUTPUT_RAW);
+        return array_values(array_unique($lines));
     }
 
     /** Laravel 11 renamed the variable. */

@@ -5,6 +5,7 @@ declare(strict_types=1);
 namespace Coatcheck\Laravel\Keyspace;
 
 use Illuminate\Contracts\Config\Repository as Config;
+use Illuminate\Contracts\Foundation\Application;
 use Illuminate\Support\ConfigurationUrlParser;
 use Illuminate\Support\Str;
 
@@ -34,5 +35,16 @@ final class Database
             implode(',', array_filter($scope)),
             implode(':', array_filter([...(array) ($primary['host'] ?? []), $primary['port'] ?? null])),
         );
+    }
+
+    /** Turns a path into a name that stays the same when each release is deployed to a new directory. */
+    public static function makeRelative(Application $app, string $path): string
+    {
+        foreach (['storage' => $app->storagePath(), '.' => $app->basePath()] as $name => $directory) {
+            if (str_starts_with($path, "$directory/")) {
+                return $name . substr($path, strlen($directory));
+            }
+        }
+        return $path;
     }
 }

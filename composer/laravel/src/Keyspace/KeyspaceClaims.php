@@ -5,17 +5,20 @@ declare(strict_types=1);
 namespace Coatcheck\Laravel\Keyspace;
 
 use Coatcheck\Client\ClientInterface;
+use Coatcheck\Client\Process;
 use Coatcheck\Exception as CoatcheckException;
 use Coatcheck\InvalidArgumentException;
+use Coatcheck\Laravel\Session\RequestTracker;
 use Coatcheck\RefusedException;
 use Illuminate\Contracts\Config\Repository as Config;
 use Illuminate\Contracts\Foundation\Application;
 
 /**
- * Keeps a copy of a site out of the live site's sessions, cache and locks. Production records the name
- * of its database for each keyspace, and another environment with a different database is refused.
+ * Keeps a copy of a site out of the live site's sessions, cache and locks. Production's pages claim each keyspace
+ * that they use, and any other environment is refused there. A command claims nothing, because it may have run
+ * as production by mistake.
  *
- * Production itself only logs a difference, because a restore or a blue/green deploy looks the same.
+ * Two production sites with different databases only log that, because a restore or a blue/green deploy looks the same.
  *
  * @internal
  */
@@ -23,85 +26,93 @@ final class KeyspaceClaims
 {
     public const RECHECK_SECONDS = 60;
 
-    /** No store's flush reaches this bucket. */
+    /** No store's flush reaches this bucket. For each keyspace it has a claim, and the name of the database. */
     private const BUCKET = 'laravel-applications';
     private const TTL_SECONDS = 7 * 86_400;
 
     /** @var array<string, int> by the name of its marker file, when to check a keyspace again */
     private array $dueAt = [];
 
-    private ?string $database = null;
+    private bool $isDropping = false;
 
     /** @param Config $boot the configuration before any tenant was current */
-    public function __construct(private readonly Application $app, private readonly Config $boot)
+    public function __construct(private readonly Application $app, private readonly Config $boot, private readonly RequestTracker $tracker)
     {
+    }
+
+    /** Makes check() delete the claims from now on. */
+    public function startDropping(): void
+    {
+        $this->isDropping = true;
     }
 
     /**
      * Contacts the daemon about once a minute on each host.
      *
      * @param string $keyspace its kind and name
-     * @param string $setting what selects the keyspace
-     * @param bool $isSharable whether production sites may share it on purpose
+     * @param bool $isNamed whether COATCHECK_SESSION_PREFIX selects it, which production sites may share on purpose
      *
-     * @throws InvalidArgumentException if this is not production, and the keyspace is that of another database
+     * @throws InvalidArgumentException if this is not production, and the keyspace is a production site's
      */
-    public function check(ClientInterface $client, string $keyspace, string $setting = 'COATCHECK_PREFIX', bool $isSharable = false): void
+    public function check(ClientInterface $client, string $keyspace, bool $isNamed = false): void
     {
-        $environment = (string) ($this->boot->all()['app']['env'] ?? '');
-        if ($environment === 'testing') {
+        $environment = (string) (($this->boot->all()['coatcheck']['env'] ?? null) ?: $this->boot->all()['app']['env'] ?? '');
+        $isPage = $this->tracker->isHandlingRequest();
+        $storage = $this->app->storagePath();
+        $marker = '/coatcheck-' . md5("$keyspace\0$environment\0$isPage\0$storage");
+        if ($this->isDropping) {
+            $client->bucket(self::BUCKET)->del(sha1($keyspace), sha1("claim:$keyspace"));
             return;
         }
-        // A SQLite file moves with each release.
-        $database = $this->database ??= basename(Database::fromConnection($this->boot)->name);
-        $marker = $this->app->storagePath() . '/framework/cache/coatcheck-' . md5("$keyspace\0$environment\0$database");
-        if (!$this->isDue($marker)) {
+        $isTest = $environment === 'testing' && Process::isCli() && !isset($_SERVER['LARAVEL_OCTANE']);
+        if ($isTest || time() < ($this->dueAt[$marker] ?? 0)) {
             return;
+        }
+        // php-fpm's workers remember nothing between pages, except in files.
+        $files = $isPage ? ["$storage/framework/cache$marker", sys_get_temp_dir() . $marker] : [];
+        clearstatcache();
+        foreach ($files as $file) {
+            $checkedAt = @is_file($file) ? (int) filemtime($file) : 0;
+            if (abs(time() - $checkedAt) < self::RECHECK_SECONDS) {
+                $this->dueAt[$marker] = $checkedAt + self::RECHECK_SECONDS;
+                return;
+            }
         }
         try {
-            $owner = self::exchangeRecord($client, sha1($keyspace), $environment === 'production' ? $database : null) ?? $database;
+            $this->exchangeRecords($client, $keyspace, $isNamed, $environment);
         } catch (RefusedException) {
-            $owner = $database; // the store is full, or this Unix user may only use sessions
+            // The store is full, or this Unix user may only use sessions.
         } catch (CoatcheckException) {
             return; // the call that follows reports the outage
         }
-        if ($owner !== $database) {
-            $message = "coatcheck: a production site with the database \"$owner\" uses the $keyspace, and this one has "
-                . "\"$database\". Give each application, including a staging copy, its own $setting";
-            if ($environment !== 'production') {
-                throw new InvalidArgumentException($message);
+        $this->dueAt[$marker] = time() + self::RECHECK_SECONDS;
+        foreach ($files as $file) {
+            @unlink($file); // another Unix user may have created it
+            if (!@is_link($file) && @touch($file)) {
+                return;
             }
         }
-        $this->dueAt[$marker] = time() + self::RECHECK_SECONDS;
-        @unlink($marker); // a command may have created it as another Unix user
-        @touch($marker); // without it, the next request checks again
-        if (isset($message) && !$isSharable) {
+    }
+
+    /** Writes only if it must, because that waits for the daemon's disk. */
+    private function exchangeRecords(ClientInterface $client, string $keyspace, bool $isNamed, string $environment): void
+    {
+        $database = basename(Database::fromConnection($this->boot)->name); // a SQLite file moves with each release
+        $records = $client->bucket(self::BUCKET);
+        [$owner, $ttlMs] = $records->callAll([['kv.get', ['key' => sha1($keyspace)]], ['kv.ttl', ['key' => sha1("claim:$keyspace")]]]);
+        $hasOtherOwner = $owner !== null && $owner !== $database; // release 0.2 records nothing else, and also for a command
+        $message = "coatcheck: a production site with the database \"$owner\" uses the $keyspace, and this one has \"$database\". "
+            . 'Give each application, including a staging copy, its own COATCHECK_' . ($isNamed ? 'SESSION_PREFIX' : 'PREFIX');
+        if ($environment !== 'production' && ($ttlMs > 0 || $hasOtherOwner)) {
+            throw new InvalidArgumentException("$message. If \"$environment\" is a part of that site, set COATCHECK_ENV=production. "
+                . 'If that site is gone, run php artisan coatcheck:unclaim');
+        }
+        $mustClaim = $environment === 'production' && ($owner !== $database || $ttlMs < self::TTL_SECONDS * 1000 / 2);
+        if ($mustClaim && $this->tracker->isHandlingRequest()) {
+            $records->mset([sha1($keyspace) => $database, sha1("claim:$keyspace") => ''], self::TTL_SECONDS);
+        }
+        if ($hasOtherOwner && !$isNamed) {
             $this->app->make('log')->error($message);
         }
-    }
-
-    private function isDue(string $marker): bool
-    {
-        if (time() >= ($this->dueAt[$marker] ?? 0)) {
-            clearstatcache();
-            $this->dueAt[$marker] = is_file($marker) ? min(time(), (int) filemtime($marker)) + self::RECHECK_SECONDS : 0;
-        }
-        return time() >= $this->dueAt[$marker];
-    }
-
-    /**
-     * Writes only if it must, because that waits for the daemon's disk.
-     *
-     * @param string|null $database the name to record, or null to only read
-     * @return string|null the name that was recorded before
-     */
-    private static function exchangeRecord(ClientInterface $client, string $key, ?string $database): ?string
-    {
-        $record = ['bucket' => self::BUCKET, 'key' => $key];
-        [$recorded, $ttlMs] = $client->callAll([['kv.get', $record], ['kv.ttl', $record]]);
-        if ($database !== null && ($recorded !== $database || $ttlMs < self::TTL_SECONDS * 1000 / 2)) {
-            $client->bucket(self::BUCKET)->set($key, $database, self::TTL_SECONDS);
-        }
-        return $recorded;
     }
 }

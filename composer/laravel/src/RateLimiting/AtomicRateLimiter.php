@@ -4,7 +4,6 @@ declare(strict_types=1);
 
 namespace Coatcheck\Laravel\RateLimiting;
 
-use Coatcheck\Client\Transport\Protocol;
 use Coatcheck\Laravel\Cache\Arguments;
 use Coatcheck\Laravel\Cache\CoatcheckStore;
 use Illuminate\Cache\RateLimiter;
@@ -53,10 +52,7 @@ class AtomicRateLimiter extends RateLimiter
     public function increment($key, $decaySeconds = 60, $amount = 1)
     {
         $key = $this->cleanRateLimiterKey($key);
-        $common = ['bucket' => $this->store->valuesBucket()];
-        if (Protocol::supports($this->store->client()->getTransport(), Protocol::SINCE_0_2)) {
-            $common['bookkeeping'] = true; // so that a throttled page waits for no disk
-        }
+        $common = ['bucket' => $this->store->valuesBucket(), 'bookkeeping' => true]; // a throttled page waits for no disk
         $counter = $common + ['key' => Arguments::toKey($key), 'delta' => Arguments::toInteger($amount)];
         $seconds = is_numeric($decaySeconds) || $decaySeconds === null ? $decaySeconds : $this->secondsUntil($decaySeconds);
         if ($seconds !== null && $seconds <= 0) {

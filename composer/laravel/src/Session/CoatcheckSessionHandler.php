@@ -74,9 +74,11 @@ final class CoatcheckSessionHandler implements ManagedSessionHandlerInterface, E
     /** In a trial, this client fails during a pause, so userSessions() uses the application's. */
     private readonly ClientInterface $sessionClient;
 
-    private readonly DestroyedIds $destroyedIds;
-    private readonly Regeneration $regeneration;
-    private readonly OtherSessions $others;
+    /** These three are null until they are needed, which on most pages is never. */
+    private ?DestroyedIds $destroyedIds = null;
+    private ?Regeneration $regeneration = null;
+    private ?OtherSessions $others = null;
+
     private readonly SessionLog $log;
     private readonly SessionWriter $writer;
     private readonly StaleCookies $cookies;
@@ -89,15 +91,12 @@ final class CoatcheckSessionHandler implements ManagedSessionHandlerInterface, E
         LoggerInterface|\Closure $log,
         private readonly Payload $payload = new Payload(),
         private readonly Labeler $labeler = new Labeler(),
-        private readonly ?NamespaceGuard $guard = null,
+        private readonly ?SessionNamespace $namespace = null,
     ) {
         $this->sessionClient = $options->stage?->adaptClient($client) ?? $client;
-        $this->destroyedIds = new DestroyedIds();
         $this->log = new SessionLog($log, $options->stage);
         $this->cookies = new StaleCookies();
         $this->writer = new SessionWriter($options, $payload, $labeler, $this->log, $this->cookies);
-        $this->regeneration = new Regeneration($this->sessionClient, $options->waitSeconds, $this->log);
-        $this->others = new OtherSessions($this->sessionClient, $options);
     }
 
     /**
@@ -163,36 +162,32 @@ final class CoatcheckSessionHandler implements ManagedSessionHandlerInterface, E
             $this->cookies->clear();
             $this->log->clear();
         }
-        $isStoreId = $this->isStoreId($id);
-        if ($isStoreId) {
-            $this->destroyedIds->clear();
+        if ($this->destroyedIds !== null && $this->isStoreId($id)) {
+            $this->destroyedIds = null;
         }
-        $isReadOnly = $this->request->isReadOnly();
+        $routeMode = $this->request->findLockingMode();
+        $isReadOnly = $routeMode === SessionOptions::UNLOCKED;
         if ($this->request->isAbsent()) {
             // A read-only route's session stays read-only when a streamed response starts it again.
             return $this->readOutsideRequest($id, $isReadOnly && $this->request->isRouted());
         }
-        if (!$isStoreId && !isset($this->sessions[$id]) && $this->request->isOtherVisitor($id, $this)) {
+        if (!isset($this->sessions[$id]) && $this->request->isOtherVisitor($id, $this)) {
             return $this->readOutsideRequest($id, false);
         }
         $session = $this->sessions[$id] ?? $this->findCreated($id);
         if ($session === null || !$session->isOwnedByProcess()) {
-            $this->guard?->assertOwnTenant($this->options->prefix);
             $session = $this->createSession($id);
+            $this->namespace?->assertOwnTenant();
         }
         $this->sessions[$id] = $session;
-        $opened = $session->reopen(match (true) {
-            $isReadOnly => SessionOptions::UNLOCKED,
-            $this->request->usesMergeMode() => SessionOptions::MERGE,
-            default => null,
-        });
+        $opened = $session->reopen($routeMode);
         if ($session->shouldLogLockTimeout()) {
             $this->log->reportLockTimeout($session, $session->isReadonly() ? 'in read-only mode' : 'without the lock');
         }
         if ($isReadOnly) {
             $session->markReadonly();
         }
-        $this->cookies->mark($id, $opened->copy !== 0 || ($opened->waitedSeconds > 0 && $this->regeneration->wasReplaced($id)));
+        $this->cookies->mark($id, $opened->copy !== 0 || ($opened->waitedSeconds > 0 && $this->regeneration()->wasReplaced($id)));
         return $opened->data;
     }
 
@@ -208,11 +203,11 @@ final class CoatcheckSessionHandler implements ManagedSessionHandlerInterface, E
         if ($id === null || !SessionParams::isValidId($id)) {
             return false;
         }
-        if ($this->destroyedIds->isReplaced($id) && $this->isStoreId($id)) {
+        if ($this->destroyedIds?->isReplaced($id) && $this->isStoreId($id)) {
             return $this->writeRestoredId($id, $data);
         }
         if (!array_key_exists($id, $this->sessions)) {
-            $session = $this->others->find($id);
+            $session = $this->others?->find($id);
             return $session === null
                 ? $this->writeUnread($id, $data)
                 : $session->hasBase() && $session->isOwnedByProcess() && $this->commit($session, $data);
@@ -225,7 +220,7 @@ final class CoatcheckSessionHandler implements ManagedSessionHandlerInterface, E
             return false; // never read successfully, or inherited through fork()
         }
         $isSaved = $this->commit($session, $data);
-        $this->regeneration->releasePredecessors();
+        $this->regeneration?->releasePredecessors();
         return $isSaved;
     }
 
@@ -239,13 +234,13 @@ final class CoatcheckSessionHandler implements ManagedSessionHandlerInterface, E
         if ($id === null || !SessionParams::isValidId($id)) {
             return true;
         }
-        $session = $this->sessions[$id] ?? $this->others->find($id) ?? $this->createSession($id);
+        $session = $this->sessions[$id] ?? $this->others?->find($id) ?? $this->createSession($id);
         $wasIntact = $session->destroy();
         if ($this->isStoreId($id)) {
-            $this->destroyedIds->add($id, $wasIntact);
+            ($this->destroyedIds ??= new DestroyedIds())->add($id, $wasIntact);
         }
         if (!array_key_exists($id, $this->sessions) && $this->request->isAbsent()) {
-            $this->others->remember($session);
+            $this->others()->remember($session);
         } else {
             $this->sessions[$id] = null;
         }
@@ -253,25 +248,26 @@ final class CoatcheckSessionHandler implements ManagedSessionHandlerInterface, E
     }
 
     /**
-     * Returns the sessions in which a user is logged in. It also works outside of a request.
+     * Returns the sessions in which a user of the current tenant is logged in. It also works outside of a request.
      *
      * @param Authenticatable|int|string $user a user of the configured guard, or their ID. Given the user,
      *     endAll() and endOthers() also invalidate their "remember me" cookies
      *
      * @throws \ValueError if the ID is empty or zero, or the user is evidently not of that guard
+     * @throws InvalidArgumentException if the sessions could be those of another application or tenant
      */
     public function userSessions(Authenticatable|int|string $user): UserSessions
     {
-        $this->guard?->assertOwnApplication();
+        $prefix = $this->namespace?->findForUsers() ?? $this->options->prefix;
         $object = $user instanceof Authenticatable ? $user : null;
         $labeledGuard = $this->labeler->findGuard();
         $labeledGuard?->assertLabels($object);
         $format = $this->payload->format();
         return new UserSessions(
             $this->client,
-            $this->options->prefix,
+            $prefix,
             Labeler::formatId($object === null ? $user : $object->getAuthIdentifier()),
-            $this->request->session()?->getId() ?? '',
+            $prefix === $this->options->prefix ? $this->request->session()?->getId() ?? '' : '',
             $format === 'encrypted' ? '' : $labeledGuard?->findLoginKey() ?? $this->options->labelKey,
             $format,
             $this->options->stage,
@@ -298,6 +294,23 @@ final class CoatcheckSessionHandler implements ManagedSessionHandlerInterface, E
     }
 
     /** @internal */
+    public function servesCurrentTenant(): bool
+    {
+        return $this->namespace === null || $this->namespace->guessCurrent() === $this->options->prefix;
+    }
+
+    /**
+     * @internal
+     *
+     * @throws \Coatcheck\ExceptionInterface if a page's session would be refused
+     */
+    public function assertMayStart(): void
+    {
+        $this->namespace?->assertOwnApplication();
+        $this->namespace?->assertOwnTenant();
+    }
+
+    /** @internal */
     public function removeStaleCookies(Response $response, string $sessionCookie, string $id): void
     {
         $this->cookies->removeFrom($response, $sessionCookie, $id);
@@ -316,7 +329,7 @@ final class CoatcheckSessionHandler implements ManagedSessionHandlerInterface, E
      */
     public function findSession(#[\SensitiveParameter] string $id): ManagedSession
     {
-        return $this->sessions[$id] ?? $this->others->find($id) ?? $this->findCreated($id) ?? $this->createSession($id);
+        return $this->sessions[$id] ?? $this->others?->find($id) ?? $this->findCreated($id) ?? $this->createSession($id);
     }
 
     /** The daemon removes expired sessions itself. */
@@ -333,10 +346,10 @@ final class CoatcheckSessionHandler implements ManagedSessionHandlerInterface, E
     public function setExists($value): static
     {
         if ($value) {
-            $this->regeneration->cancel();
+            $this->regeneration = null;
         } else {
-            $this->regeneration->begin(array_values(array_filter($this->sessions)));
-            $this->destroyedIds->markReplaced();
+            $this->regeneration()->begin(array_values(array_filter($this->sessions)));
+            $this->destroyedIds?->markReplaced();
         }
         return $this;
     }
@@ -355,6 +368,16 @@ final class CoatcheckSessionHandler implements ManagedSessionHandlerInterface, E
     public function __destruct()
     {
         $this->releaseLocks();
+    }
+
+    private function regeneration(): Regeneration
+    {
+        return $this->regeneration ??= new Regeneration($this->sessionClient, $this->options->waitSeconds, $this->log);
+    }
+
+    private function others(): OtherSessions
+    {
+        return $this->others ??= new OtherSessions($this->sessionClient, $this->options);
     }
 
     private function releaseLocks(): void
@@ -384,14 +407,14 @@ final class CoatcheckSessionHandler implements ManagedSessionHandlerInterface, E
     private function writeRestoredId(string $id, string $data): bool
     {
         try {
-            $this->destroyedIds->assertWasIntact($id);
+            $this->destroyedIds?->assertWasIntact($id);
             $this->recreateSession($id, $data);
         } catch (RefusedException $e) {
             $this->cookies->mark($id, $e->getReason() === Reason::DESTROYED);
             return $this->log->reportRejection($id, $e);
         }
-        $this->destroyedIds->clear();
-        $this->regeneration->markWritten();
+        $this->destroyedIds = null;
+        $this->regeneration?->markWritten();
         $this->cookies->mark($id, isStale: false);
         return true;
     }
@@ -403,10 +426,10 @@ final class CoatcheckSessionHandler implements ManagedSessionHandlerInterface, E
         if (array_key_exists($id, $this->sessions)) {
             $this->sessions[$id] = $session;
         } else {
-            $this->others->remember($session);
+            $this->others()->remember($session);
         }
         $locking = match (true) {
-            $this->request->isAbsent() => $this->others->lockingMode(),
+            $this->request->isAbsent() => $this->others()->lockingMode(),
             $this->request->usesMergeMode() => SessionOptions::MERGE,
             default => null,
         };
@@ -435,7 +458,7 @@ final class CoatcheckSessionHandler implements ManagedSessionHandlerInterface, E
         unset($this->sessions[$id]);
         $session = $session->isOwnedByProcess() ? $session : $this->createSession($id);
         $staysReadOnly = $isReadOnly && $session->isReadonly();
-        $opened = $this->others->read($session);
+        $opened = $this->others()->read($session);
         if ($staysReadOnly) {
             $session->markReadonly();
         }
@@ -446,12 +469,12 @@ final class CoatcheckSessionHandler implements ManagedSessionHandlerInterface, E
     private function commit(ManagedSession $session, string $data): bool
     {
         $kind = match (true) {
-            $this->others->find($session->id) === $session => WriteKind::OutsideRequest,
+            $this->others?->find($session->id) === $session => WriteKind::OutsideRequest,
             $session->lockState() === SessionLockState::Released => WriteKind::AfterRelease,
             default => WriteKind::InRequest,
         };
         if ($kind === WriteKind::OutsideRequest && !$this->request->isAbsent() && $this->request->isOtherVisitor($session->id, $this)) {
-            $this->others->awaitTurn($session, $data);
+            $this->others()->awaitTurn($session, $data);
         }
         $lock = $this->lockForLateWrite($session, $data);
         try {
@@ -498,9 +521,9 @@ final class CoatcheckSessionHandler implements ManagedSessionHandlerInterface, E
         if ($this->created?->id === $id) {
             return $this->commit($this->created, $data);
         }
-        $isNewId = $this->regeneration->expectsNewId();
+        $isNewId = $this->regeneration?->expectsNewId() ?? false;
         // Several stores can share the handler, so the new ID might be another store's.
-        if ($this->others->rejectsUnknownIds() && (!$isNewId || $this->sessionClient->sessionExists($id, $this->options->prefix))) {
+        if ($this->others?->rejectsUnknownIds() && (!$isNewId || $this->sessionClient->sessionExists($id, $this->options->prefix))) {
             return $this->log->reportRejection($id, OtherSessions::createRejection());
         }
         $session = $this->createSession($id);
@@ -513,18 +536,18 @@ final class CoatcheckSessionHandler implements ManagedSessionHandlerInterface, E
             }
             return $this->log->reportRejection($id, $e); // not a new ID, but one that this process has forgotten
         }
-        $this->regeneration->markWritten();
+        $this->regeneration?->markWritten();
         if ($isNewId && $this->request->isAbsent()) {
-            $this->others->remember($session);
+            $this->others()->remember($session);
         }
         $this->created = $session;
-        $this->regeneration->releasePredecessors();
+        $this->regeneration?->releasePredecessors();
         return true;
     }
 
     private function createSession(string $id): ManagedSession
     {
-        $this->guard?->assertOwnApplication();
+        $this->namespace?->assertOwnApplication();
         return new ManagedSession($this->sessionClient, $id, $this->options, $this->payload->format(), $this->log->reportUnpersisted(...));
     }
 }

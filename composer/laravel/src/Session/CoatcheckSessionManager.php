@@ -8,7 +8,6 @@ use Coatcheck\Client\Migration\Stage;
 use Coatcheck\InvalidArgumentException;
 use Coatcheck\Laravel\Session\Tracking\TrackedEncryptedStore;
 use Coatcheck\Laravel\Session\Tracking\TrackedStore;
-use Coatcheck\Laravel\Tenancy\Mode;
 use Coatcheck\Laravel\Tenancy\Tenancy;
 use Illuminate\Session\EncryptedStore;
 use Illuminate\Session\SessionManager;
@@ -28,10 +27,8 @@ class CoatcheckSessionManager extends SessionManager
     /** Applications select these for tests and bots, so that nothing is stored. */
     private const NON_PERSISTENT_DRIVERS = ['array', 'null'];
 
-    private Tenancy $tenancy;
-
     /** @throws InvalidArgumentException if the application has its own manager during a migration */
-    public static function replaceDefault(object $default, Tenancy $tenancy, bool $isMigrating): object
+    public static function replaceDefault(object $default, bool $isMigrating): object
     {
         if ($default::class !== SessionManager::class) {
             return $isMigrating
@@ -40,7 +37,6 @@ class CoatcheckSessionManager extends SessionManager
                 : $default;
         }
         $manager = new self($default->container);
-        $manager->tenancy = $tenancy;
         $manager->customCreators = $default->customCreators;
         $manager->drivers = $isMigrating ? [] : $default->drivers; // a guard may already use one
         Facade::clearResolvedInstance('session');
@@ -50,26 +46,34 @@ class CoatcheckSessionManager extends SessionManager
     /** @throws InvalidArgumentException if a setting is invalid, or the driver cannot be wrapped */
     protected function createDriver($driver)
     {
-        $stage = Stage::parseOptional($this->config->all()['coatcheck']['migration']['stage'] ?? null);
+        $stage = $this->config->all()['coatcheck']['migration']['stage'] ?? null;
+        $stage = $stage === null ? null : Stage::parseOptional($stage);
         $store = parent::createDriver($driver);
-        if ($stage !== null && $driver === $this->getDefaultDriver() && !in_array($driver, self::NON_PERSISTENT_DRIVERS, true)) {
-            $old = $store->getHandler();
-            $createHandler = fn () => new DualWriteSessionHandler($stage, $old, parent::createDriver('coatcheck')->getHandler());
-            return $this->buildTrackedStore($store, $createHandler(), $createHandler);
+        if ($stage === null || $driver !== $this->getDefaultDriver() || in_array($driver, self::NON_PERSISTENT_DRIVERS, true)) {
+            return $store;
         }
-        return $store instanceof Store && $store->getHandler() instanceof CoatcheckSessionHandler
-            ? $this->buildTrackedStore($store, $store->getHandler(), fn () => parent::createDriver($driver)->getHandler())
-            : $store;
+        $old = $store->getHandler();
+        $createHandler = fn () => new DualWriteSessionHandler($stage, $old, $this->customCreators['coatcheck']($this->container));
+        return $this->buildTrackedStore($createHandler(), $createHandler, $store instanceof EncryptedStore);
     }
 
-    /** @param \Closure(): \SessionHandlerInterface $createHandler creates that of another tenant */
-    private function buildTrackedStore(Store $model, \SessionHandlerInterface $handler, \Closure $createHandler): Store
+    protected function callCustomCreator($driver)
     {
-        $serialization = $this->config->all()['session']['serialization'] ?? 'php';
+        $createHandler = fn () => $this->customCreators[$driver]($this->container);
+        $handler = $createHandler();
+        return $handler instanceof CoatcheckSessionHandler
+            ? $this->buildTrackedStore($handler, $createHandler, !empty($this->config->all()['session']['encrypt']))
+            : $this->buildSession($handler);
+    }
+
+    /** @param \Closure(): (CoatcheckSessionHandler|DualWriteSessionHandler) $createHandler creates that of another tenant */
+    private function buildTrackedStore(CoatcheckSessionHandler|DualWriteSessionHandler $handler, \Closure $createHandler, bool $isEncrypted): Store
+    {
+        ['cookie' => $name, 'serialization' => $serialization] = $this->config->all()['session'] + ['cookie' => null, 'serialization' => 'php'];
         /** @psalm-suppress TooManyArguments Laravel 8 ignores the serialization */
-        $store = $model instanceof EncryptedStore
-            ? new TrackedEncryptedStore($model->getName(), $handler, $model->getEncrypter(), $model->getId(), $serialization)
-            : new TrackedStore($model->getName(), $handler, $model->getId(), $serialization);
-        return $store->initialize($this->tenancy->mode() === Mode::Separate ? new HandlerSelector($this->tenancy, $handler, $createHandler) : null);
+        $store = $isEncrypted
+            ? new TrackedEncryptedStore($name, $handler, $this->container->make('encrypter'), null, $serialization)
+            : new TrackedStore($name, $handler, null, $serialization);
+        return $store->initialize(Tenancy::separates($this->config, 'sessions') ? new HandlerSelector($handler, $createHandler) : null);
     }
 }

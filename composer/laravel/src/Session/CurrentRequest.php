@@ -4,6 +4,7 @@ declare(strict_types=1);
 
 namespace Coatcheck\Laravel\Session;
 
+use Coatcheck\Client\SessionOptions;
 use Illuminate\Container\Container;
 use Illuminate\Contracts\Session\Session;
 use Illuminate\Http\Request;
@@ -51,14 +52,20 @@ final class CurrentRequest
         return $this->request()?->route() !== null;
     }
 
-    public function isReadOnly(): bool
+    /** Returns SessionOptions::UNLOCKED for a read-only request, MERGE, or null for the configured mode. */
+    public function findLockingMode(): ?string
     {
-        return $this->matches(self::READ_ONLY, $this->readOnlyPaths);
+        $request = $this->request();
+        return match (true) {
+            self::matches($request, self::READ_ONLY, $this->readOnlyPaths) => SessionOptions::UNLOCKED,
+            self::matches($request, self::MERGE, $this->mergePaths) => SessionOptions::MERGE,
+            default => null,
+        };
     }
 
     public function usesMergeMode(): bool
     {
-        return $this->matches(self::MERGE, $this->mergePaths);
+        return self::matches($this->request(), self::MERGE, $this->mergePaths);
     }
 
     /**
@@ -76,9 +83,8 @@ final class CurrentRequest
     }
 
     /** @param list<string> $paths */
-    private function matches(string $action, array $paths): bool
+    private static function matches(?Request $request, string $action, array $paths): bool
     {
-        $request = $this->request();
         $route = $request?->route();
         return ($route instanceof Route && ($route->getAction()[$action] ?? false) === true)
             || ($request !== null && $paths !== [] && $request->is(...$paths));

@@ -58,7 +58,7 @@ final class SessionLog
         }
         $this->logger()->warning(
             'coatcheck: Discarded the session changes of one of two overlapping requests, because they could not be combined. '
-                . 'Add ->block() to their routes, or list the keys on which nothing depends in session.merge_keys',
+                . 'Add ->block() to their routes, or list the keys on which nothing depends in coatcheck.session.merge_keys',
             ['session' => SessionHandle::of($id), 'keys' => $resolution->lostKeys],
         );
     }

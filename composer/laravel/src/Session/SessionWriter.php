@@ -102,7 +102,7 @@ final class SessionWriter
     private function send(ManagedSession $session, Draft $draft, WriteKind $kind): ?Resolution
     {
         // Until the live stage of a migration, coatcheck copies the old store, which overwrites.
-        $isPrimary = in_array($this->options->stage, [null, Stage::Live], true);
+        $isPrimary = $this->options->stage === null || $this->options->stage === Stage::Live;
         $validates = $isPrimary && $session->isUnlocked() && !$session->isReadonly() && $draft->attributes !== null;
         $resolution = null;
         $stored = $draft->attributes;

@@ -4,122 +4,115 @@ declare(strict_types=1);
 
 namespace Coatcheck\Laravel\Tenancy;
 
+use Coatcheck\Client\ClientInterface;
 use Coatcheck\InvalidArgumentException;
-use Coatcheck\Laravel\Keyspace\DefaultPrefix;
 use Coatcheck\Laravel\Keyspace\RedisKeyspace;
 use Illuminate\Config\Repository;
+use Illuminate\Console\Scheduling\Schedule;
 use Illuminate\Container\Container;
 use Illuminate\Contracts\Config\Repository as Config;
 use Illuminate\Contracts\Foundation\Application;
+use Illuminate\Queue\Events\JobProcessing;
 
 /**
- * Tells the drivers which tenant is current, and whether to follow it. A site that comes from the
- * database driver needs them to, but one that only reads a second database does not, so it must say which.
+ * Asks the application for its current tenant. What tenants share depended on the former drivers, which
+ * nothing reveals, so the application must say that in COATCHECK_TENANTS.
  *
  * @internal
  */
 final class Tenancy
 {
-    /** With these, stancl/tenancy adds a tag to a tenant's cache entries, by which central code flushes them. */
-    private const TAGGING_BOOTSTRAPPERS = [
-        'Stancl\Tenancy\Bootstrappers\CacheTenancyBootstrapper', 'Stancl\Tenancy\Bootstrappers\CacheTagsBootstrapper',
-    ];
+    private const OWN_TENANT = 'coatcheck.tenant';
+    private const STANCL = 'Stancl\Tenancy\Tenancy';
+    private const QUESTION = 'Set COATCHECK_TENANTS to what each tenant has of its own: "separate" for sessions, cache and locks, '
+        . '"sessions", "cache" for cache and locks, or "shared" for nothing';
 
-    private const STANCL_TENANT = 'Stancl\Tenancy\Contracts\Tenant';
+    /** Holds the tenant that a package is switching to. It is a binding, so that it ends with Octane's request. */
+    private const NEXT_TENANT = 'coatcheck.next_tenant';
 
     /** The configuration before any tenant was current. */
     public readonly Config $boot;
 
-    private readonly SwitchDetector $detector;
+    /** Null unless COATCHECK_TENANTS is set. */
+    public readonly ?LockOrigins $lockOrigins;
 
-    /** The last result of findTenant(), and the Redis prefixes that it has seen. */
-    private Tenant $tenant;
+    private ?Tenant $tenant = null;
+    private bool $isAsking = false;
+    private bool $isSchedulerCentral = true;
 
-    /** @var list<string> */
-    private array $redisPrefixes = [];
+    /** @var array<string, TenantNames> by transport, because that of a migration's trial must not wait */
+    private array $names = [];
 
-    public function __construct(private readonly Application $app, Config $config)
+    public function __construct(private readonly Application $app, private readonly Config $config)
     {
         $this->boot = new Repository($config->all());
-        $this->detector = new SwitchDetector($this->boot);
-        $this->tenant = new Tenant($this->boot);
-    }
-
-    /** @throws InvalidArgumentException if the setting is invalid */
-    public function mode(): Mode
-    {
-        return Mode::fromConfig($this->findApplication()->make('config'));
-    }
-
-    /** Returns the same object for as long as nothing is switched. */
-    public function findTenant(): Tenant
-    {
-        $app = $this->findApplication();
-        $config = $app->make('config');
-        $redisPrefixes = $this->detector->findRedisPrefixes($app, $config);
-        if ($config->all() !== $this->tenant->config->all() || $redisPrefixes !== $this->redisPrefixes) {
-            $switches = array_unique([...$this->detector->findDatabases($app, $config), ...$redisPrefixes]);
-            $this->tenant = new Tenant(new Repository($config->all()), array_values($switches));
-            $this->redisPrefixes = $redisPrefixes;
-        }
-        return $this->tenant;
-    }
-
-    /** Like findTenant(), but also counts a prefix that was set on the cache store. */
-    public function findSessionTenant(): Tenant
-    {
-        $tenant = $this->findTenant();
-        $storePrefix = $this->detector->findStorePrefix($this->findApplication(), $tenant->config);
-        return new Tenant($tenant->config, [...$tenant->switches, ...$storePrefix]);
-    }
-
-    /** Returns the current tenant's session namespace, if tenants are separate. */
-    public function findNamespace(): string
-    {
-        return self::nameNamespace($this->findSessionTenant());
-    }
-
-    /** @throws InvalidArgumentException if a session that starts now in this namespace could be another tenant's */
-    public function assertSessionMayStart(string $namespace): void
-    {
-        $tenant = $this->findSessionTenant();
-        $mode = Mode::fromConfig($tenant->config);
-        if ($mode === Mode::Separate && $namespace !== self::nameNamespace($tenant)) {
-            throw new InvalidArgumentException('coatcheck: the session driver was created for another tenant, and the '
-                . "application's own session manager cannot follow a switch; call Session::forgetDrivers() after each one");
-        }
-        // An application that changes the namespace for each tenant has separated them itself.
-        if ($mode === Mode::Undecided && $tenant->switches !== [] && $namespace === DefaultPrefix::select($this->boot)) {
-            throw new InvalidArgumentException(self::explainSetting($tenant));
+        $this->lockOrigins = empty($config->all()['coatcheck']['tenants']) ? null : new LockOrigins($app);
+        if ($this->lockOrigins !== null) {
+            $this->watchSwitches();
         }
     }
 
     /**
-     * Only warns, because the switch may be to a report's database, on a rare page.
+     * @param 'sessions'|'cache' $kind
+     * @return bool|null null if the application has not said
      *
-     * @param array<string, mixed> $settings those of a cache store that a web request is creating
+     * @throws InvalidArgumentException if the setting is invalid
      */
-    public function warnIfUndecided(array $settings): void
+    public static function separates(Config $config, string $kind): ?bool
     {
-        $tenant = $this->findTenant();
-        if ($tenant->switches === [] || Mode::fromConfig($tenant->config) !== Mode::Undecided) {
-            return;
+        $setting = $config->all()['coatcheck']['tenants'] ?? '';
+        return match (\is_string($setting) ? strtolower(trim($setting)) : null) {
+            '' => null,
+            'separate', $kind => true,
+            'shared', 'sessions', 'cache' => false,
+            default => throw new InvalidArgumentException('coatcheck: ' . json_encode($setting) . ' is not valid. ' . self::QUESTION),
+        };
+    }
+
+    public function hasTenants(): bool
+    {
+        return $this->findBinding($this->findApplication()) !== null;
+    }
+
+    /**
+     * Returns the same object for as long as the tenant stays current.
+     *
+     * @throws InvalidArgumentException if the binding is unusable
+     */
+    public function findTenant(): ?Tenant
+    {
+        $app = $this->findApplication();
+        $binding = $this->findBinding($app);
+        $isSwitching = $binding !== self::OWN_TENANT && $app->bound(self::NEXT_TENANT);
+        $source = $this->resolve($app, $isSwitching ? self::NEXT_TENANT : $binding);
+        if ($source === null || $source === '') {
+            return null;
         }
-        $locate = static fn (Config $config) => [$config->get('cache.prefix'), RedisKeyspace::fromConnection($config, null)->qualifyPrefix('')];
-        $hasTenantsPrefix = !in_array($settings['prefix'] ?? null, [null, ...array_column($this->boot->get('cache.stores', []), 'prefix')], true);
-        if (!$hasTenantsPrefix && $locate($tenant->config) === $locate($this->boot)) {
-            $this->findApplication()->make('log')->warning(self::explainSetting($tenant));
+        $isSame = $source === $this->tenant?->source && $isSwitching === $this->tenant->isSwitching;
+        return $isSame ? $this->tenant : $this->tenant = new Tenant($source, $isSwitching);
+    }
+
+    /** @throws InvalidArgumentException if the application has tenants but no setting, or the reverse */
+    public function assertDecided(?bool $isSeparate): void
+    {
+        if ($isSeparate === null && $this->hasTenants()) {
+            throw new InvalidArgumentException('coatcheck: this application has tenants. ' . self::QUESTION);
+        }
+        if ($isSeparate && !$this->hasTenants()) {
+            throw new InvalidArgumentException('coatcheck: COATCHECK_TENANTS separates tenants, but nothing names them. Bind '
+                . self::OWN_TENANT . " to the current one in a provider's register(), or set COATCHECK_TENANTS=shared");
         }
     }
 
-    /** @param array<mixed> $tags */
-    public function hasTenantsTag(array $tags): bool
+    public function isSchedulerCentral(): bool
     {
-        $app = $this->findApplication();
-        $config = $app->make('config');
-        $isTagging = array_intersect($config->get('tenancy.bootstrappers') ?? [], self::TAGGING_BOOTSTRAPPERS) !== [];
-        $tenant = $isTagging && $app->bound(self::STANCL_TENANT) ? $app->make(self::STANCL_TENANT) : null;
-        return $tenant !== null && in_array($config->get('tenancy.cache.tag_base') . $tenant->getTenantKey(), $tags, true);
+        return $this->isSchedulerCentral;
+    }
+
+    public function names(ClientInterface $client): TenantNames
+    {
+        $transport = $client->getTransport();
+        return $this->names[$transport::class . $transport->socket()] ??= new TenantNames($client, RedisKeyspace::nameSessions($this->boot));
     }
 
     /** Under Octane, each request has a clone of the application, with a configuration of its own. */
@@ -130,15 +123,51 @@ final class Tenancy
         return $isClone ? $current : $this->app;
     }
 
-    private static function nameNamespace(Tenant $tenant): string
+    private function findBinding(Application $app): ?string
     {
-        return DefaultPrefix::select($tenant->config) . $tenant->suffix();
+        return match (true) {
+            $app->bound(self::OWN_TENANT) => self::OWN_TENANT,
+            $app->bound(self::STANCL) => self::STANCL,
+            default => $this->config->all()['multitenancy']['current_tenant_container_key'] ?? null,
+        };
     }
 
-    private static function explainSetting(Tenant $tenant): string
+    private function resolve(Application $app, ?string $binding): mixed
     {
-        return 'coatcheck: set COATCHECK_TENANTS=separate to give each tenant its own sessions, cache and locks, or '
-            . 'COATCHECK_TENANTS=shared if the application has no tenants, or they may share those. It must say which, because '
-            . 'this request has switched to another database or key prefix: ' . implode(', ', $tenant->switches);
+        if ($binding === self::STANCL) {
+            // If this service were created while Octane boots, it would keep its tenant between requests.
+            $tenancy = $app->resolved($binding) ? $app->make($binding) : null;
+            return $tenancy?->initialized ? $tenancy->tenant : null;
+        }
+        if ($this->isAsking) {
+            throw new InvalidArgumentException("coatcheck: $binding must not use the cache or the session");
+        }
+        $this->isAsking = true;
+        try {
+            return $binding !== null && $app->bound($binding) ? $app->make($binding) : null;
+        } finally {
+            $this->isAsking = false;
+        }
+    }
+
+    private function watchSwitches(): void
+    {
+        $events = $this->app->make('events');
+        $events->listen(
+            ['Stancl\Tenancy\Events\BootstrappingTenancy', 'Spatie\Multitenancy\Events\MakingTenantCurrentEvent'],
+            function (object $event): void {
+                $this->findApplication()->instance(self::NEXT_TENANT, $event->tenant ?? $event->tenancy->tenant);
+            },
+        );
+        $events->listen([
+            'Stancl\Tenancy\Events\TenancyBootstrapped', 'Stancl\Tenancy\Events\EndingTenancy',
+            'Spatie\Multitenancy\Events\MadeTenantCurrentEvent', JobProcessing::class,
+        ], fn () => $this->findApplication()->forgetInstance(self::NEXT_TENANT));
+        if ($this->app->runningInConsole()) {
+            // Each run of the scheduler resolves its schedule first. A task may then leave any tenant current.
+            $this->app->beforeResolving(Schedule::class, function (): void {
+                $this->isSchedulerCentral = $this->findTenant() === null;
+            });
+        }
     }
 }

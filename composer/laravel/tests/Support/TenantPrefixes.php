@@ -8,7 +8,7 @@ use Illuminate\Support\Facades\Auth;
 use Illuminate\Support\Facades\Cache;
 use Illuminate\Support\Facades\Session;
 
-/** Separates tenants without COATCHECK_TENANTS, as the guide of release 0.1.0 has told applications to. */
+/** Separates tenants by their prefixes, which COATCHECK_TENANTS=shared leaves to the application. */
 final class TenantPrefixes
 {
     private static string $cachePrefix;

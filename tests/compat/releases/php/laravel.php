@@ -45,6 +45,7 @@ function boot_laravel_sites(): iterable
         $app->boot();
         if ($name === 'tenant') {
             $app->make('config')->set('database.connections.mysql.database', 'acme');
+            $app->instance('coatcheck.tenant', 7);
         }
         yield $name => $app;
     }

@@ -100,10 +100,20 @@ final class Payload
         return array_replace($result, Arr::only($lastToNavigate, '_previous'));
     }
 
+    /**
+     * @param array<mixed> $attributes
+     *
+     * @throws \JsonException if JSON cannot represent them, because storing the failure would erase the session
+     */
+    public static function encode(array $attributes, ?string $serialization): string
+    {
+        return $serialization === 'json' ? json_encode($attributes, JSON_INVALID_UTF8_SUBSTITUTE | JSON_THROW_ON_ERROR) : serialize($attributes);
+    }
+
     /** @param array<mixed> $attributes */
     public function seal(array $attributes): string
     {
-        $plaintext = $this->serialization === 'json' ? (string) json_encode($attributes) : serialize($attributes);
+        $plaintext = self::encode($attributes, $this->serialization);
         return $this->encrypter?->encrypt($plaintext) ?? $plaintext;
     }
 

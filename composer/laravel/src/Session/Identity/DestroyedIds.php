@@ -50,10 +50,4 @@ final class DestroyedIds
             );
         }
     }
-
-    public function clear(): void
-    {
-        $this->wasIntact = [];
-        $this->replaced = [];
-    }
 }

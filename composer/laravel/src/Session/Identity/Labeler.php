@@ -57,6 +57,10 @@ final class Labeler
         // The key ends with the SHA-1 of the guard's class, which may be a subclass of SessionGuard.
         $keys = preg_grep('/^login_' . preg_quote($this->guard, '/') . '_[0-9a-f]{40}$/D', array_keys($attributes));
         $userId = $keys === [] ? null : $attributes[reset($keys)];
-        return $userId instanceof \__PHP_Incomplete_Class ? null : self::formatId($userId);
+        return match (true) {
+            $userId === null => '',
+            $userId instanceof \__PHP_Incomplete_Class => null,
+            default => self::formatId($userId),
+        };
     }
 }

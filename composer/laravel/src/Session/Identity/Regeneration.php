@@ -46,12 +46,6 @@ final class Regeneration
         $this->expectsNewId = true;
     }
 
-    public function cancel(): void
-    {
-        $this->predecessors = [];
-        $this->expectsNewId = false;
-    }
-
     /** True from the generation of a new ID until an unread ID is written. */
     public function expectsNewId(): bool
     {

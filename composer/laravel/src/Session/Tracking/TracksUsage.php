@@ -208,7 +208,8 @@ trait TracksUsage
     protected function prepareForStorage($data)
     {
         $base = $this->baseline;
-        $plaintext = (string) $data; // false if JSON cannot represent the attributes
+        /** @psalm-suppress DocblockTypeContradiction Laravel passes on the failure of json_encode() */
+        $plaintext = \is_string($data) ? $data : $this->encodeAttributes($this->attributes);
         $difference = $base->compare($plaintext, $this->attributes, $this->usage, $this->encodeAttributes(...));
         // A change to an object shows only now, which costs a second encoding.
         if ($difference === Difference::Data && !$base->differsEvidently($this->attributes)) {
@@ -234,7 +235,7 @@ trait TracksUsage
     private function encodeAttributes(array $attributes): string
     {
         /** @psalm-suppress UndefinedThisPropertyFetch Laravel 8 has no JSON sessions */
-        return ($this->serialization ?? 'php') === 'json' ? (string) json_encode($attributes) : serialize($attributes);
+        return Payload::encode($attributes, $this->serialization ?? null);
     }
 
     /**

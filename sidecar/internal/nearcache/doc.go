@@ -7,9 +7,10 @@
 //
 // Only the daemon writes a region, one per tenant, so clients can neither block nor corrupt each other, as a
 // killed worker does with APCu. Entries are immutable and live in a ring, which needs no allocator. A key is
-// cached at its second read without a change in between, so scans and counters do not displace hot keys. An
-// entry lasts at most 30 s, and not beyond its key's TTL. Hits bypass the rate limit, and are not uses for
-// eviction. Deleted values stay readable by the tenant's clients until they are overwritten.
+// cached at its second read without a change in between, so scans and counters do not displace hot keys. A
+// standalone daemon samples large batches, whose keys need a third read. An entry lasts at most 30 s, and not
+// beyond its key's TTL. Hits bypass the rate limit, and are not uses for eviction. Deleted values stay readable
+// by the tenant's clients until they are overwritten.
 //
 // The rest of this comment specifies a reader, such as phpext-shim/src/client/region.c. If any check fails,
 // it uses the socket: it never waits and never retries.

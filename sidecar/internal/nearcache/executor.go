@@ -22,10 +22,14 @@ func (c *Cache) Do(ctx context.Context, cmd command.Command) (command.Result, er
 		return c.next.Do(ctx, cmd)
 	}
 	s := source{Cache: c, tenant: t, region: r}
-	if batch, ok := cmd.(*command.Batch); ok {
-		return s.readBatch(ctx, batch)
+	batch, isBatch := cmd.(*command.Batch)
+	switch {
+	case !isBatch:
+		return s.readKey(ctx, cmd.(*command.Get))
+	case s.shouldSample(batch):
+		return s.readSampledBatch(ctx, batch)
 	}
-	return s.readKey(ctx, cmd.(*command.Get))
+	return s.readBatch(ctx, batch)
 }
 
 func (c *Cache) isCacheable(cmd command.Command) bool {

@@ -89,12 +89,16 @@ func startSpikeSite(b *testing.B, program string) *spikeSite {
 	for key := range valuesPerPage {
 		agent.MustCall("kv.set", "key", strconv.Itoa(key), "value", "initial")
 	}
-	harness.Eventually(b, waitTimeout, "all values are cached", func() (bool, string) {
+	site.awaitCached()
+	return site
+}
+
+func (s *spikeSite) awaitCached() {
+	harness.Eventually(s.t, waitTimeout, "all values are cached", func() (bool, string) {
 		var p page
-		site.requestPage(&p)
+		s.requestPage(&p)
 		return p.hits == valuesPerPage, fmt.Sprint(p.hits, " hits, error ", p.err)
 	})
-	return site
 }
 
 // pauseAgentDuringWrite makes the agent acknowledge one invalidation of each server late, as any busy

@@ -93,6 +93,8 @@ type lease struct {
 	nodeName         string   // retained, because a node that has failed is no longer connected
 	expiresAt        int64    // 0 once released
 	tenants          []string // whose keys it has read
+	renewedAt        int64
+	silentTicks      int // calls to Tick since renewedAt
 
 	ackedSeq, sentSeq uint64
 	unacked           []command.Invalidation // those that follow ackedSeq
@@ -129,6 +131,8 @@ func (d *delivery) isBlocking(now int64) bool {
 type wait struct {
 	lease *lease // only its constant fields may be read
 	since int64
+	// chargedSince is where the holder's charge begins, which may lie ahead.
+	chargedSince int64
 }
 
 // NewGrantor returns a grantor without leases.
@@ -214,6 +218,8 @@ func (g *Grantor) renew(group int, holder, node uint64, nodeName string) (update
 		return update, false
 	}
 	l.expiresAt = max(l.expiresAt, expiresAt)
+	l.renewedAt = now
+	l.silentTicks = 0
 	update = l.updateAfter(group, l.ackedSeq)
 	update.Millis = expiresAt - now
 	return update, true
@@ -358,6 +364,9 @@ func (g *Grantor) appendWaits(waits []wait, group int, now int64) []wait {
 	s := &g.groups[group]
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	for _, l := range s.leases {
+		l.silentTicks++
+	}
 	for i := range s.inFlight {
 		d := &s.inFlight[i]
 		if !d.isBlocking(now) {
@@ -366,21 +375,32 @@ func (g *Grantor) appendWaits(waits []wait, group int, now int64) []wait {
 		// A server that was paused has counted no ticks, so it blames nobody for that time.
 		d.ticks++
 		observedSince := now - int64(d.ticks)*g.cfg.TickInterval.Milliseconds()
-		waits = append(waits, wait{lease: d.lease, since: max(d.issuedAt, observedSince)})
+		waits = append(waits, g.newWait(d.lease, max(d.issuedAt, observedSince)))
 	}
 	return waits
+}
+
+// newWait decides how much of a wait is charged. A holder that keeps renewing its lease is only busy, and
+// would add to the load without its near cache, so membership.ToleratedDelay of each wait is free. One that
+// has been silent for that long is paused or cut off, and pays for all of its silence.
+func (g *Grantor) newWait(l *lease, since int64) wait {
+	w := wait{lease: l, since: since, chargedSince: since + membership.ToleratedDelay.Milliseconds()}
+	if silence := time.Duration(l.silentTicks-1) * g.cfg.TickInterval; silence >= membership.ToleratedDelay {
+		w.chargedSince = min(w.chargedSince, l.renewedAt)
+	}
+	return w
 }
 
 func (g *Grantor) chargeWaits(waits []wait, now int64) {
 	if len(waits) == 0 {
 		return
 	}
-	// A node is charged once for overlapping waits, so its longest one must come first.
-	slices.SortStableFunc(waits, func(a, b wait) int { return cmp.Compare(a.since, b.since) })
-	longest := waits[0]
+	longest := slices.MinFunc(waits, func(a, b wait) int { return cmp.Compare(a.since, b.since) })
 	g.cfg.OnDelay(longest.lease.nodeName, time.Duration(now-longest.since)*time.Millisecond)
+	// A node is charged once for overlapping waits, so its dearest one must come first.
+	slices.SortStableFunc(waits, func(a, b wait) int { return cmp.Compare(a.chargedSince, b.chargedSince) })
 	for _, w := range waits {
-		if g.health.chargeDelay(w.lease.node, w.since, now, g.cfg.Probation) {
+		if g.health.chargeDelay(w.lease.node, w.chargedSince, now, g.cfg.Probation) {
 			g.cfg.OnProbation(w.lease.nodeName)
 		}
 	}

@@ -8,11 +8,11 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/membership"
 )
 
-// delayBudget is how long a node may delay writes, beyond membership.ToleratedDelay, before it is put
-// on probation. It covers one pause of any length, because a wait ends with the lease. It must not be
-// much smaller: under load, acknowledgments wait behind requests, and a node that loses its near
-// cache adds to that load.
-const delayBudget = Duration
+// delayBudget is how much delay a node may be charged for before it is put on probation. It covers one
+// pause of any length, because a wait ends with the lease, and leaves some for the backlog that follows.
+// It must not be much smaller: under load, acknowledgments wait behind requests, and a node that loses
+// its near cache adds to that load.
+const delayBudget = Duration + membership.ToleratedDelay
 
 // healthTable tracks the nodes that have recently delayed a write. The zero value is empty.
 type healthTable struct {
@@ -31,13 +31,14 @@ func (t *healthTable) isOnProbation(node uint64, now int64) bool {
 	return t.nodes[node].probation.IsActive(now)
 }
 
-// chargeDelay charges a node for a wait that began at since and still lasts. If that exceeds its
+// chargeDelay charges a node for all the time from since until now. If that exceeds its
 // budget, it starts or extends a probation of the given base length.
 func (t *healthTable) chargeDelay(node uint64, since, now int64, probation time.Duration) (startsProbation bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	h := t.nodes[node]
-	if h.delays.Charge(since, now, delayBudget, probation) {
+	waitedSince := since - membership.ToleratedDelay.Milliseconds() // Charge deducts it
+	if h.delays.Charge(waitedSince, now, delayBudget, probation) {
 		startsProbation = !h.probation.IsActive(now)
 		h.probation.Extend(now, probation)
 	}

@@ -210,7 +210,7 @@ func TestProbation_BeginsWhenTheDelayBudgetIsExhausted(t *testing.T) {
 		"many short pauses":    {pause: 200 * time.Millisecond, recovery: time.Second, pauses: 50, wantLease: true},
 		"one very long pause":  {pause: time.Minute, recovery: time.Second, pauses: 1, wantLease: true},
 		"rare long pauses":     {pause: time.Second, recovery: probation, pauses: 10, wantLease: true},
-		"repeated long pauses": {pause: 400 * time.Millisecond, recovery: time.Second, pauses: 3, wantLease: false},
+		"repeated long pauses": {pause: 400 * time.Millisecond, recovery: time.Second, pauses: 2, wantLease: false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			f := newFixture(t)
@@ -222,6 +222,44 @@ func TestProbation_BeginsWhenTheDelayBudgetIsExhausted(t *testing.T) {
 				t.Errorf("the node has a lease: %v, want %v", hasLease, tc.wantLease)
 			}
 		})
+	}
+}
+
+// Each write comes late in a pause of 400 ms, so it waits for less than the tolerated delay.
+func TestProbation_ChargesSilentNodeForShortWaits(t *testing.T) {
+	f := newFixture(t)
+	pauses := 0
+	for ; f.fill("a") && pauses < 100; pauses++ {
+		for tick := range 4 {
+			if tick == 2 {
+				f.write("a")
+			}
+			f.now += tickInterval.Milliseconds()
+			f.grantor.Tick()
+		}
+		f.deliver()
+		f.tick(tickInterval.Milliseconds())
+	}
+	if pauses != 2 {
+		t.Errorf("the probation began after %d pauses, want 2", pauses)
+	}
+}
+
+// As in a traffic spike, the node keeps renewing its lease, and acknowledges each invalidation late.
+func TestProbation_ChargesBusyNodeOnlyBeyondToleratedDelay(t *testing.T) {
+	for delay, wantWrites := range map[time.Duration]int{200 * time.Millisecond: 100, 300 * time.Millisecond: 8} {
+		f := newFixture(t)
+		writes := 0
+		for ; f.fill("a") && writes < 100 && len(f.probations) == 0; writes++ {
+			f.write("a")
+			for range delay / tickInterval {
+				f.tickWithoutResponses(tickInterval.Milliseconds())
+			}
+			f.deliver()
+		}
+		if writes != wantWrites {
+			t.Errorf("with a delay of %v, the node kept its lease for %d writes, want %d", delay, writes, wantWrites)
+		}
 	}
 }
 

@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"fmt"
 	"os"
 	"os/exec"
@@ -66,7 +67,7 @@ func newGuideHost(t *testing.T, n *node, name string) *guideHost {
 // serve starts the daemon without waiting for it, like a reload of the unit.
 func (h *guideHost) serve() {
 	args := append(priorityCommand(), h.netnsCommand()...)
-	args = append(args, harness.Binary, "serve", "--config", h.Path("coatcheck.toml"), "--socket", h.Socket())
+	args = append(args, cmp.Or(h.Binary, harness.Binary), "serve", "--config", h.Path("coatcheck.toml"), "--socket", h.Socket())
 	cmd := exec.Command(args[0], args[1:]...)
 	cmd.Env = harness.Environment()
 	h.Process = harness.StartProcess(h.cluster.t, h.Path("daemon.log"), cmd)
@@ -77,7 +78,8 @@ func (h *guideHost) command(commands string) *exec.Cmd {
 	args := append(h.netnsCommand(), "bash", "-ec", h.localize.Replace(commands))
 	cmd := exec.Command(args[0], args[1:]...)
 	cmd.Dir = h.Dir
-	cmd.Env = append(harness.Environment(), "COATCHECK_SOCKET="+h.Socket(), "PATH="+filepath.Dir(harness.Binary)+":"+os.Getenv("PATH"))
+	cmd.Env = append(harness.Environment(), "COATCHECK_SOCKET="+h.Socket(), "COATCHECK_CONFIG="+h.Path("coatcheck.toml"),
+		"PATH="+filepath.Dir(harness.Binary)+":"+os.Getenv("PATH"))
 	return cmd
 }
 
@@ -173,11 +175,12 @@ func TestGuide_SetsUpClusterAndCertificatesOnPackagedConfiguration(t *testing.T)
 	hosts := newGuideHosts(t, cl)
 	first, agent := hosts[0], hosts[3]
 
-	steps := guideBlocks(t, "cluster.md", "Three servers", 5)
+	steps := guideBlocks(t, "cluster.md", "Set up by hand", 5)
+	health := guideBlocks(t, "cluster.md", "Health endpoints", 2)
 	first.follow(steps[0])
 	for _, h := range hosts[:3] {
 		h.copyFrom(first, "cluster.secret")
-		h.configureServer(steps[1])
+		h.configureServer(health[0] + steps[1])
 		h.follow(steps[2])
 	}
 	for line := range strings.Lines(steps[3]) {
@@ -185,14 +188,13 @@ func TestGuide_SetsUpClusterAndCertificatesOnPackagedConfiguration(t *testing.T)
 			hosts[2].follow(command) // it has only just been started
 		}
 	}
-	if got := first.follow(steps[4]); !strings.Contains(got, "ready") {
+	if got := first.follow(health[1]); !strings.Contains(got, "ready") {
 		t.Errorf("the health check returned %q", got)
 	}
 	agent.copyFrom(first, "cluster.secret")
-	steps = guideBlocks(t, "cluster.md", "Servers plus agents", 2)
-	agent.configure(steps[0])
+	agent.configure(steps[4])
 	agent.configureName()
-	agent.follow(steps[1])
+	agent.follow(steps[2])
 	agent.callWithRetry("kv.set", "key", "k", "value", "v")
 
 	steps = guideBlocks(t, "cluster.md", "Certificates", 6)

@@ -91,6 +91,17 @@ func (a Account) Run(action func() error) (err error) {
 	return err
 }
 
+// GID returns the account's primary group.
+func (a Account) GID() int { return a.groups[0] }
+
+// Become makes a process of root the account's, permanently. Unlike with Run, access(2) agrees.
+func (a Account) Become() error {
+	if err := errors.Join(syscall.Setgroups(a.groups), syscall.Setgid(a.GID()), syscall.Setuid(a.UID)); err != nil {
+		return fmt.Errorf("switch to user %s: %w", a.Name, err)
+	}
+	return nil
+}
+
 // IsMember reports whether the account is in the group.
 func (a Account) IsMember(group *user.Group) bool {
 	return slices.ContainsFunc(a.groups, func(gid int) bool { return strconv.Itoa(gid) == group.Gid })

@@ -8,6 +8,7 @@ package app
 
 import (
 	"errors"
+	"fmt"
 	"log/slog"
 	"time"
 
@@ -17,6 +18,7 @@ import (
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/config"
 	"github.com/coatcheck/coatcheck/sidecar/internal/session"
+	"github.com/coatcheck/coatcheck/sidecar/internal/setup/marker"
 )
 
 // App is a running daemon.
@@ -34,13 +36,21 @@ type environment struct {
 	started  time.Time
 	registry *prometheus.Registry
 	site     *session.Site
+	marker   marker.Marker // as of the start
 }
 
 // Start starts a daemon, which the caller must Stop. If a step fails, Start rolls back the earlier
 // steps and returns the error.
 func Start(cfg config.Config, version string, log *slog.Logger) (*App, error) {
+	setup, err := ReadMarker(cfg)
+	if err != nil {
+		return nil, err
+	}
+	if err := continueJoin(&cfg, &setup, log); err != nil {
+		return nil, fmt.Errorf("move the data in %s aside: %w", cfg.Data, err)
+	}
 	if cfg.Memory.Limit == config.Auto {
-		limit, err := autoMemoryLimit(cfg, log)
+		limit, err := AutoMemoryLimit(cfg, log)
 		if err != nil {
 			return nil, err
 		}
@@ -49,6 +59,7 @@ func Start(cfg config.Config, version string, log *slog.Logger) (*App, error) {
 	env := &environment{
 		lifecycle: newLifecycle(),
 		cfg:       cfg,
+		marker:    setup,
 		version:   version,
 		log:       log,
 		started:   time.Now(),

@@ -93,6 +93,9 @@ func (b *backend) create() error {
 	if b.node != nil {
 		b.executor = b.node.Executor
 	}
+	if b.node != nil && b.node.isInitializing {
+		b.executor = initReminder{b.node}
+	}
 	b.createNearCache()
 	b.lockMetrics = locks.NewMetrics(b.registry)
 	lockConfig := locks.Config{

@@ -18,6 +18,7 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/internal/contention"
 	"github.com/coatcheck/coatcheck/sidecar/internal/journal"
 	"github.com/coatcheck/coatcheck/sidecar/internal/server/native"
+	"github.com/coatcheck/coatcheck/sidecar/internal/setup/marker"
 	"github.com/coatcheck/coatcheck/sidecar/internal/tenant"
 )
 
@@ -28,6 +29,8 @@ type clusterNode struct {
 	cfg   config.Cluster
 	peers *transport.Cluster
 	stop  func() // nil until the node has started
+
+	isInitializing bool // the server started during coatcheck cluster init
 }
 
 // clusterDir is the subdirectory of the data directory that holds cluster state.
@@ -45,14 +48,18 @@ const responseMemoryTimeout = time.Second
 // requests until startClusterNode.
 func (b *backend) connectPeers() error {
 	cfg := b.cfg.Cluster
-	n := &clusterNode{cfg: cfg}
-	peerConfig := transportConfig(b.cfg, b.log)
+	n := &clusterNode{cfg: cfg, isInitializing: cfg.IsServer() && b.marker.Stage == marker.Initializing}
+	peerConfig := TransportConfig(b.cfg, b.log)
 	peerConfig.Version = b.version
 	var server *replica.Config
 	var err error
 	if cfg.IsServer() {
 		if server, err = b.prepareServer(peerConfig.Dir); err != nil {
 			return err
+		}
+	} else if b.cfg.Data != "" {
+		if err := journal.MakeDir(b.cfg.Data); err != nil {
+			return fmt.Errorf("data directory %s: %w", b.cfg.Data, err)
 		}
 	}
 	n.peers, err = transport.Start(peerConfig)
@@ -76,8 +83,9 @@ var tlsModes = map[string]transport.TLSMode{
 	"accept": transport.TLSAccept, "present": transport.TLSPresent, "require": transport.TLSRequire,
 }
 
-func transportConfig(cfg config.Config, log *slog.Logger) transport.Config {
-	var dir string
+// TransportConfig returns the settings of a node's transport, without its version.
+func TransportConfig(cfg config.Config, log *slog.Logger) transport.Config {
+	dir := cfg.Data // not clusterDir on an agent, because that marks the directory of a server
 	if cfg.Cluster.IsServer() {
 		dir = filepath.Join(cfg.Data, clusterDir)
 	}
@@ -215,6 +223,9 @@ func (n *clusterNode) monitor(ctx context.Context, log *slog.Logger) {
 func (n *clusterNode) disconnect() error {
 	ctx, cancel := context.WithTimeout(context.Background(), stopTimeout)
 	defer cancel()
+	if n.cfg.IsAgent() {
+		n.SayGoodbye()
+	}
 	n.peers.Drain(ctx)
 	if n.stop != nil {
 		n.stop()

@@ -18,8 +18,8 @@ import (
 // daemon's buffers and garbage. On disk, it leaves room for two snapshots and the segments.
 const autoLimitDivisor = 4
 
-// autoMemoryLimit returns the daemon's share of the available memory in bytes.
-func autoMemoryLimit(cfg config.Config, log *slog.Logger) (config.AutoSize, error) {
+// AutoMemoryLimit returns the daemon's share of the available memory in bytes.
+func AutoMemoryLimit(cfg config.Config, log *slog.Logger) (config.AutoSize, error) {
 	available, err := memlimit.FromSystem()
 	if err != nil {
 		return 0, fmt.Errorf("determine the host's memory (set memory.limit instead): %w", err)

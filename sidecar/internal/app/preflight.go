@@ -28,6 +28,9 @@ import (
 // behind and does not disturb a running daemon, so it accepts whatever is merely in use. The result
 // is valid only for this process's user and mounts.
 func Preflight(cfg config.Config, log *slog.Logger) error {
+	if _, err := ReadMarker(cfg); err != nil {
+		return err
+	}
 	errs := []error{checkCredentials(cfg), checkAddresses(cfg)}
 	if cfg.Data != "" {
 		keys, err := loadKeys(cfg)
@@ -37,7 +40,7 @@ func Preflight(cfg config.Config, log *slog.Logger) error {
 		errs = append(errs, err)
 	}
 	if cfg.Cluster.Enabled() {
-		errs = append(errs, checkCluster(transportConfig(cfg, log)))
+		errs = append(errs, checkCluster(TransportConfig(cfg, log)))
 	}
 	return errors.Join(errs...)
 }

@@ -49,6 +49,7 @@ func newReporter(b *backend, connections func() int, clients func() []status.Cli
 // report implements native.Config.Status and admin.Config.Status.
 func (r *reporter) report(ctx context.Context, q status.Query) status.Report {
 	report := status.Report{Version: r.version, UptimeMS: time.Since(r.started).Milliseconds(), Scope: r.scope()}
+	report.IsStarting = !r.serving.Load()
 	report.Usage = r.localUsage(q.Tenant)
 	if q.Details {
 		report.Details = new(status.Details)

@@ -27,6 +27,9 @@ func (b *backend) answerSurvey(q survey.Query) (response survey.Response) {
 	if q.Endings != nil && !b.cfg.Cluster.IsAgent() {
 		response.Endings = new(b.endings.Search(q.Tenant, *q.Endings))
 	}
+	if q.Profile {
+		response.Profile = b.describeProfile()
+	}
 	if q.Backup != nil {
 		b.recordBackup(*q.Backup)
 	}

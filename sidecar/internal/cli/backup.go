@@ -15,17 +15,15 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/coatcheck/coatcheck/sidecar/internal/config"
 	"github.com/coatcheck/coatcheck/sidecar/internal/fsutil"
 	"github.com/coatcheck/coatcheck/sidecar/internal/journal"
 	"github.com/coatcheck/coatcheck/sidecar/internal/status"
 	"github.com/coatcheck/coatcheck/sidecar/internal/wire"
 )
 
-// serviceDataDir must match the systemd unit.
-const serviceDataDir = "/var/lib/coatcheck"
-
 func addDataFlag(cmd *cobra.Command, dir *string) {
-	cmd.Flags().StringVar(dir, "data", cmp.Or(os.Getenv("COATCHECK_DATA"), serviceDataDir), "data `DIR` of the daemon (COATCHECK_DATA)")
+	cmd.Flags().StringVar(dir, "data", cmp.Or(os.Getenv("COATCHECK_DATA"), config.PackagedDataDir), "data `DIR` of the daemon (COATCHECK_DATA)")
 }
 
 type backupWriter struct {
@@ -241,7 +239,7 @@ func (f *journalOptions) restore(cmd *cobra.Command, in io.Reader, dir string, c
 		return wrapFailure(err)
 	}
 	out := cmd.OutOrStdout()
-	if filepath.Clean(dir) == serviceDataDir {
+	if filepath.Clean(dir) == config.PackagedDataDir {
 		display := startProgress(cmd.ErrOrStderr(), "restarting the service", unknownTotal)
 		err := loadStagedBackup(cmd.Context())
 		display.stop()

@@ -12,10 +12,11 @@ import (
 func newCluster() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "cluster",
-		Short: "Manage cluster membership and secrets",
-		Long: `Manage cluster membership and secrets. Subcommands that contact the daemon must
-be run as root or as the daemon's user.`,
-		Example: "  coatcheck cluster secret\n  coatcheck cluster bootstrap web1 web2 web3",
+		Short: "Set up a cluster, and manage its membership and secrets",
+		Long: `Set up a cluster, and manage its membership and secrets. Start with init, token
+and join, which require root. The other subcommands that contact the daemon also
+work as the daemon's user.`,
+		Example: "  sudo coatcheck cluster init 10.0.0.1\n  sudo coatcheck cluster token\n  sudo coatcheck cluster join --server",
 		Args:    rejectArgsAndSuggest("coatcheck members", "status", "members", "list"),
 		RunE:    runGroup,
 	}
@@ -27,6 +28,7 @@ be run as root or as the daemon's user.`,
 		return cmp.Or(cmd.ValidateArgs(cmd.Flags().Args()), err)
 	})
 	cmd.AddCommand(
+		newClusterInit(), newClusterToken(), newClusterJoin(),
 		newClusterSecret(), newRotateSecret(), newClusterReload(),
 		newClusterBootstrap(), newClusterAdd(), newClusterReplace(), newClusterRemove(), newClusterSetReplicas(),
 		newClusterSafeToStop(), newClusterVerify(), newClusterAcceptDataLoss(), newClusterRecover(),

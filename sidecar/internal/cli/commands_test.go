@@ -123,7 +123,7 @@ func TestCommands_SocketAndJSONFlags(t *testing.T) {
 	const socket, json = 1, 2
 	flags := map[string]int{ // unlisted commands need both flags
 		"serve": socket, "import": socket, "lock run": socket, "journal check": json, "journal repair": json,
-		"backup": socket, "restore": 0, "export": socket, "check-config": 0, "lock": 0, "journal": 0,
+		"backup": socket, "restore": 0, "export": socket, "check-config": 0, "cluster init": 0, "cluster join": 0, "cluster token": 0, "lock": 0, "journal": 0,
 		"cluster": 0, "cluster secret": 0, "cluster recover": 0, "version": 0,
 	}
 	walkCommands(NewRoot(), func(cmd *cobra.Command) {

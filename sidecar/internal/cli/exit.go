@@ -47,7 +47,7 @@ var exitCodes = []struct {
 	{exitSkipped, "`doctor`: no problem was found, but some checks were skipped"},
 	{exitRunUsage, "`lock run`: usage error"},
 	{exitTooLarge, "value too large"},
-	{exitCorrupt, "`serve`: the data is corrupt or its encryption key is missing; restarting will not help"},
+	{exitCorrupt, "`serve`: the data is corrupt, or its encryption key or cluster settings are missing; restarting will not help"},
 	{exitUnreachable, "the daemon or cluster is unavailable; the operation was not executed"},
 	{exitInternal, "internal error or incompatible daemon version; see the daemon's log"},
 	{exitUnknown, "no response; the operation may or may not have been executed"},

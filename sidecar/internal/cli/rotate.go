@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
 	"strings"
 	"syscall"
 
@@ -106,11 +105,8 @@ func (r *remote) rotateSecret(ctx context.Context, path string, step func([]stri
 		return nil, wrapFailure(err)
 	}
 	write := func(content []byte) error {
-		return fsutil.Replace(path, func(f *os.File) error {
-			owner := info.Sys().(*syscall.Stat_t)
-			_, err := f.Write(content)
-			return errors.Join(err, f.Chown(int(owner.Uid), int(owner.Gid)), f.Chmod(info.Mode().Perm()))
-		})
+		owner := info.Sys().(*syscall.Stat_t)
+		return fsutil.WriteFileAs(path, content, int(owner.Uid), int(owner.Gid), info.Mode().Perm())
 	}
 	after, count, err := applyRotateStep(before, step)
 	if err != nil {

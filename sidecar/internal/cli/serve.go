@@ -18,6 +18,7 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/internal/config"
 	"github.com/coatcheck/coatcheck/sidecar/internal/journal"
 	"github.com/coatcheck/coatcheck/sidecar/internal/loglimit"
+	"github.com/coatcheck/coatcheck/sidecar/internal/setup"
 )
 
 func newServe() *cobra.Command {
@@ -78,7 +79,7 @@ func serve(cmd *cobra.Command, file string, flagValues map[string]string) error 
 
 func runDaemon(ctx context.Context, cfg config.Config, log *slog.Logger, queue *loglimit.Queue, sighup <-chan os.Signal) error {
 	a, err := app.Start(cfg, Version, log)
-	if _, corrupt := errors.AsType[*journal.CorruptionError](err); corrupt || errors.Is(err, journal.ErrMissingKey) {
+	if _, corrupt := errors.AsType[*journal.CorruptionError](err); corrupt || errors.Is(err, journal.ErrMissingKey) || errors.Is(err, app.ErrSettingsLost) {
 		return &exitError{exitCorrupt, err}
 	}
 	if err != nil {
@@ -118,20 +119,28 @@ func newLogger(w io.Writer, cfg config.Config) *slog.Logger {
 func newCheckConfig() *cobra.Command {
 	var daemonPID int
 	cmd := &cobra.Command{
-		Use:   "check-config FILE",
+		Use:   "check-config [FILE]",
 		Short: "Validate the settings, keys and directories",
 		Long: `Validate a configuration file and the COATCHECK_* environment variables, and verify
 what they name: secret files, directories, the data and its keys, and addresses.
-Exits with 1 if there is an error.
+Exits with 1 if there is an error. FILE defaults to COATCHECK_CONFIG, or to
+/etc/coatcheck/coatcheck.toml.
 
-Run it as the daemon's user. It is safe while the daemon is running, and therefore
-accepts a port or socket that is in use. "systemctl reload coatcheck" runs it
-with --daemon-pid before it restarts the daemon, which also rejects what other
-processes have in use and sockets that cannot be created.`,
-		Example: "  sudo -u coatcheck coatcheck check-config /etc/coatcheck/coatcheck.toml",
-		Args:    cobra.ExactArgs(1),
+Run it as the daemon's user, or as root, who checks as the owner of the data
+directory. It is safe while the daemon is running, and therefore accepts a port or
+socket that is in use. "systemctl reload coatcheck" runs it with --daemon-pid before
+it restarts the daemon, which also rejects what other processes have in use and
+sockets that cannot be created.`,
+		Example: "  sudo coatcheck check-config",
+		Args:    cobra.MaximumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			cfg, warnings, err := config.Load(args[0], os.Environ(), nil)
+			file := append(args, defaultConfigFile())[0]
+			if daemonPID == 0 && os.Geteuid() == 0 {
+				if err := becomeServiceUser(file); err != nil {
+					return wrapFailure(err)
+				}
+			}
+			cfg, warnings, err := config.Load(file, os.Environ(), nil)
 			if err != nil {
 				return wrapFailure(err)
 			}
@@ -143,12 +152,24 @@ processes have in use and sockets that cannot be created.`,
 				err = app.PreflightReload(cfg, daemonPID, log)
 			}
 			if err != nil {
-				return wrapFailure(fmt.Errorf("%s: the daemon would fail to start:\n%w", args[0], err))
+				return wrapFailure(fmt.Errorf("%s: the daemon would fail to start:\n%w", file, err))
 			}
-			_, err = fmt.Fprintln(cmd.OutOrStdout(), args[0]+": ok")
+			_, err = fmt.Fprintln(cmd.OutOrStdout(), file+": ok")
 			return err
 		},
 	}
 	cmd.Flags().IntVar(&daemonPID, "daemon-pid", 0, "`PID` of the running daemon that is about to be replaced (Linux only)")
 	return cmd
+}
+
+func becomeServiceUser(file string) error {
+	cfg, _, err := config.Load(file, os.Environ(), nil)
+	if err != nil {
+		return err
+	}
+	user, err := setup.ServiceUser(file, cfg)
+	if err != nil || user.UID == 0 {
+		return err
+	}
+	return user.Become()
 }

@@ -54,7 +54,6 @@ func TestUsageErrors(t *testing.T) {
 		{"serve", "extra"},
 		{"serve", "--no-such-flag"},
 		{"serve", "--socket"},
-		{"check-config"},
 		{"check-config", "a", "b"},
 		{"ping", "extra"},
 		{"status", "--timeout", "soon"},

@@ -7,6 +7,7 @@ import (
 	"os/exec"
 	"time"
 
+	"github.com/coatcheck/coatcheck/sidecar/internal/config"
 	"github.com/coatcheck/coatcheck/sidecar/internal/journal"
 )
 
@@ -23,11 +24,11 @@ func loadStagedBackup(ctx context.Context) error {
 	}
 	if err := runSystemctl(ctx, "reload"); err != nil {
 		err = fmt.Errorf("the service cannot start with this backup, so it was not restored (see journalctl -u coatcheck): %w", err)
-		return errors.Join(err, journal.DiscardStagedBackup(serviceDataDir))
+		return errors.Join(err, journal.DiscardStagedBackup(config.PackagedDataDir))
 	}
 	// A reload returns once it has signaled the old daemon, which has TimeoutStopSec= to exit.
 	const installTimeout = 90 * time.Second
-	for deadline := time.Now().Add(installTimeout); journal.HasStagedBackup(serviceDataDir); time.Sleep(10 * time.Millisecond) {
+	for deadline := time.Now().Add(installTimeout); journal.HasStagedBackup(config.PackagedDataDir); time.Sleep(10 * time.Millisecond) {
 		if time.Now().After(deadline) {
 			return errors.New("the service has not loaded the backup; see journalctl -u coatcheck")
 		}

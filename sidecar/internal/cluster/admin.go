@@ -12,6 +12,7 @@ import (
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/membership"
 	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/replica"
+	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/transport"
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 )
 
@@ -27,6 +28,8 @@ type Status struct {
 
 	Addresses map[string]string `cbor:"2,keyasint,omitempty"` // peer addresses, by server name
 	Agents    []Agent           `cbor:"3,keyasint,omitempty"` // those that are connected, sorted by name
+
+	Vanished []transport.VanishedAgent `cbor:"4,keyasint,omitempty"`
 }
 
 // Agent identifies a connected agent. Only its ID is unique.
@@ -300,7 +303,7 @@ func (n *Node) executeAdmin(request adminRequest) (response adminResponse, err e
 }
 
 func (n *Node) localStatus() Status {
-	status := Status{Status: n.engine.Status(), Addresses: make(map[string]string)}
+	status := Status{Status: n.engine.Status(), Addresses: make(map[string]string), Vanished: n.peers.VanishedAgents()}
 	for _, m := range n.peers.Members() {
 		status.Addresses[m.Name] = m.Addr
 	}

@@ -43,6 +43,9 @@ func (n *Node) gatherContention(ctx context.Context, q contention.Query) content
 	delete(names, n.self)
 
 	merged := n.host.Contention(q)
+	for _, agent := range n.peers.VanishedAgents() {
+		merged.Merge(contention.Sample{Missing: []string{agent.Name}})
+	}
 	var mu sync.Mutex // guards merged
 	var calls sync.WaitGroup
 	for id, name := range names {

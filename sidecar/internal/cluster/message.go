@@ -31,6 +31,7 @@ const (
 	requestRelease    byte = 5 // followed by a readlease.Request
 	requestContention byte = 6 // followed by a contentionRequest
 	requestSurvey     byte = 7 // followed by a surveyRequest
+	requestGoodbye    byte = 8 // from an agent that is stopping
 )
 
 // Response kinds, sent as the first byte of the response to a command or an adminRequest. All but

@@ -220,6 +220,9 @@ func (n batchReceiver) Serve(ctx context.Context, from uint64, request []byte, r
 		go func() { reply(n.serveContention(ctx, body)) }()
 	case kind == requestSurvey:
 		go func() { reply(n.serveSurvey(ctx, body)) }()
+	case kind == requestGoodbye:
+		n.peers.ExpectDeparture(from)
+		reply(nil, nil)
 	case kind == requestRelease:
 		reply(nil, n.receiveLeaseRequest(from, body))
 	default:

@@ -19,23 +19,33 @@ const surveyTimeout = time.Second
 // server if it can, because agents are not connected to each other.
 func (n *Node) Survey(ctx context.Context, q survey.Query) []survey.Response {
 	if n.engine == nil {
-		relayCtx, cancel := context.WithTimeout(ctx, 2*surveyTimeout)
-		defer cancel()
-		for _, server := range n.reachableServers() {
-			if responses, absence := n.fetchSurvey(relayCtx, server, surveyRequest{Query: q, AllNodes: true}); absence == "" {
-				return responses
-			}
+		if responses := n.SurveyThrough(ctx, q, n.reachableServers()); responses != nil {
+			return responses
 		}
 	}
 	return n.gatherSurvey(ctx, q)
+}
+
+// SurveyThrough returns the survey of the first of the given other servers that responds, or nil.
+func (n *Node) SurveyThrough(ctx context.Context, q survey.Query, servers []uint64) []survey.Response {
+	ctx, cancel := context.WithTimeout(ctx, 2*surveyTimeout)
+	defer cancel()
+	for _, server := range servers {
+		if responses, absence := n.fetchSurvey(ctx, server, surveyRequest{Query: q, AllNodes: true}); absence == "" {
+			return responses
+		}
+	}
+	return nil
 }
 
 func (n *Node) gatherSurvey(ctx context.Context, q survey.Query) []survey.Response {
 	ctx, cancel := context.WithTimeout(ctx, surveyTimeout)
 	defer cancel()
 	var nodes []transport.Address
-	if q.Endings == nil {
+	var vanished []transport.VanishedAgent
+	if q.Endings == nil && !q.Profile {
 		nodes = n.peers.Agents()
+		vanished = n.peers.VanishedAgents()
 	}
 	for _, server := range n.peers.Members() {
 		if server.ID != n.self {
@@ -53,9 +63,12 @@ func (n *Node) gatherSurvey(ctx context.Context, q survey.Query) []survey.Respon
 			}
 		})
 	}
-	own := n.answerSurvey(q)
+	own := n.answerSurvey(ctx, q)
 	calls.Wait()
 	all = append(all, own)
+	for _, agent := range vanished {
+		all = append(all, survey.Response{Node: agent.Name, Absence: survey.Silent})
+	}
 	slices.SortStableFunc(all, func(a, b survey.Response) int { return cmp.Compare(a.Node, b.Node) })
 	return all
 }
@@ -75,9 +88,16 @@ func (n *Node) fetchSurvey(ctx context.Context, node uint64, request surveyReque
 	return responses, ""
 }
 
-func (n *Node) answerSurvey(q survey.Query) survey.Response {
+func (n *Node) answerSurvey(ctx context.Context, q survey.Query) survey.Response {
 	response := n.host.Survey(q)
 	response.Node = n.peers.Self().Name
+	if q.Probe != nil {
+		response.Probe = n.runProbe(ctx, *q.Probe)
+	}
+	if response.Profile != nil {
+		response.Profile.Gossip = n.peers.Self().Gossip
+		response.Profile.Peer = n.peers.Self().Addr
+	}
 	return response
 }
 
@@ -89,5 +109,22 @@ func (n *Node) serveSurvey(ctx context.Context, body []byte) ([]byte, error) {
 	if request.AllNodes {
 		return command.AppendCBOR(nil, new(n.gatherSurvey(ctx, request.Query))), nil
 	}
-	return command.AppendCBOR(nil, &[]survey.Response{n.answerSurvey(request.Query)}), nil
+	return command.AppendCBOR(nil, &[]survey.Response{n.answerSurvey(ctx, request.Query)}), nil
+}
+
+// runProbe tests the paths that this node would need to a future server.
+func (n *Node) runProbe(ctx context.Context, p survey.Probe) *survey.ProbeResult {
+	ctx, cancel := context.WithTimeout(ctx, surveyTimeout/2)
+	defer cancel()
+	var result survey.ProbeResult
+	var tests sync.WaitGroup
+	tests.Go(func() { result.ReachesPeerPort = transport.ReachesProbeListener(ctx, p.Peer, p.ID) })
+	if n.engine != nil {
+		tests.Go(func() { result.ReachesGossipPort = transport.ReachesProbeListener(ctx, p.Gossip, p.ID) })
+		tests.Go(func() { result.HasDatagram = n.peers.AwaitProbe(ctx, p.ID) })
+		tests.Go(func() { transport.SendProbe(ctx, p.Gossip, p.ID+n.peers.Self().Name) })
+	}
+	tests.Wait()
+	result.IsServer = n.engine != nil
+	return &result
 }

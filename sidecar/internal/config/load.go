@@ -16,7 +16,6 @@ import (
 	"strings"
 
 	"github.com/pelletier/go-toml/v2"
-	"github.com/pelletier/go-toml/v2/unstable"
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/fsutil"
 	"github.com/coatcheck/coatcheck/sidecar/internal/tenant"
@@ -27,7 +26,8 @@ const (
 	// fileVariable selects the configuration file if --config is not set.
 	fileVariable = "COATCHECK_CONFIG"
 
-	siteUserKey = "site_user"
+	siteUserKey   = "site_user"
+	byteOrderMark = "\ufeff"
 
 	// maxFileBytes leaves a kilobyte for each of MaxTenants.
 	maxFileBytes = 4 << 20
@@ -63,12 +63,15 @@ func RegisterFlags(fs *flag.FlagSet) map[string]string {
 // Unknown COATCHECK_* variables may belong to other programs, so they only produce warnings, which
 // never include their values.
 func Load(path string, environ []string, flags map[string]string) (config Config, warnings []string, err error) {
+	return newLoader().load(path, environ, flags)
+}
+
+func (l *loader) load(path string, environ []string, flags map[string]string) (config Config, warnings []string, err error) {
 	variables := make(map[string]string)
 	for _, entry := range environ {
 		name, text, _ := strings.Cut(entry, "=")
 		variables[name] = text
 	}
-	l := newLoader()
 	path = cmp.Or(path, variables[fileVariable])
 	if path == "" || l.readFile(path) {
 		warnings = l.readVariables(variables)
@@ -106,11 +109,13 @@ type loader struct {
 	path   string
 	lines  map[string]int // see indexKeyLines
 	errs   []lineError
+
+	readSettings func(path string) ([]byte, error)
 }
 
 // newLoader returns a loader initialized with the defaults.
 func newLoader() *loader {
-	l := &loader{values: make(map[string]rawValue)}
+	l := &loader{values: make(map[string]rawValue), readSettings: readText}
 	for _, s := range settings {
 		s.field(&l.config).Set(s.parseTag("default"))
 	}
@@ -142,7 +147,7 @@ func isReservedVariable(name string) bool {
 // readFile applies a TOML file. If it cannot be read or parsed, readFile records the error and
 // returns false.
 func (l *loader) readFile(path string) bool {
-	text, err := readText(path)
+	text, err := l.readSettings(path)
 	if err != nil {
 		l.addError(rawValue{}, "read configuration: %v", err)
 		return false
@@ -154,7 +159,7 @@ func (l *loader) readFile(path string) bool {
 // readText returns a file without the byte order mark that some editors add.
 func readText(path string) ([]byte, error) {
 	text, err := fsutil.ReadFile(path, maxFileBytes)
-	return bytes.TrimPrefix(text, []byte("\ufeff")), err
+	return bytes.TrimPrefix(text, []byte(byteOrderMark)), err
 }
 
 // readSiteUser applies the default that a package has stored. It is not in the configuration file,
@@ -191,25 +196,11 @@ func (l *loader) readTOML(path string, text []byte) bool {
 // indexKeyLines maps the keys of a TOML document, in the form ".section.name", to line numbers.
 func indexKeyLines(text []byte) map[string]int {
 	lines := make(map[string]int)
-	table := ""
-	line, offset := 1, uint32(0)
-	var p unstable.Parser
-	p.Reset(text)
-	for p.NextExpression() {
-		e := p.Expression()
-		key := ""
-		for part := e.Key(); part.Next(); {
-			key += "." + string(part.Node().Data)
-			// Parser.Shape would count from the start of the document each time.
-			line += bytes.Count(text[offset:part.Node().Raw.Offset], []byte("\n"))
-			offset = part.Node().Raw.Offset
-		}
-		if e.Kind == unstable.KeyValue {
-			key = table + key
-		} else {
-			table = key
-		}
-		lines[key] = line
+	line, offset := 1, 0
+	for _, e := range parseExpressions(text) {
+		line += bytes.Count(text[offset:e.start], []byte("\n")) // Parser.Shape would count from the start each time
+		offset = e.start
+		lines[e.key] = line
 	}
 	return lines
 }

@@ -58,6 +58,9 @@ func (c *Config) rules() []rule {
 func (c *Config) clusterRules() []rule {
 	cluster, defaults := c.Cluster, Default().Cluster
 	if !cluster.Enabled() {
+		// A host is given these before coatcheck cluster join sets its role.
+		defaults.Name, defaults.Zone = cluster.Name, cluster.Zone
+		defaults.TLSCert, defaults.TLSKey, defaults.TLSCA, defaults.TLSMode = cluster.TLSCert, cluster.TLSKey, cluster.TLSCA, cluster.TLSMode
 		return []rule{{"cluster.role", !reflect.DeepEqual(cluster, defaults), "required when other [cluster] settings are set"}}
 	}
 	common := []rule{

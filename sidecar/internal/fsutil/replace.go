@@ -22,6 +22,14 @@ func WriteFile(path string, data []byte) error {
 	})
 }
 
+// WriteFileAs is like WriteFile, and gives the file an owner and a mode.
+func WriteFileAs(path string, data []byte, uid, gid int, mode os.FileMode) error {
+	return Replace(path, func(f *os.File) error {
+		_, err := f.Write(data)
+		return errors.Join(err, f.Chown(uid, gid), f.Chmod(mode))
+	})
+}
+
 // Replace replaces the file at path with the output of write, which must not close the file. If
 // write fails, the old file is left intact.
 func Replace(path string, write func(*os.File) error) error {

@@ -290,5 +290,5 @@ func TestPreflight_RetriesIfPaddingIsRemoved(t *testing.T) {
 	d, err := openDirectoryOn(disk, cfg.Dir)
 	check.Must(t, err)
 	defer d.Close()
-	check.Must(t, d.verifyLiveJournal(nil, nil))
+	check.Must(t, d.readLiveJournal(nil, func(files fileSet) error { return files.verifyUsable(nil) }))
 }

@@ -14,10 +14,7 @@ import (
 // permissions, corruption, a newer format, or cluster records if clustered is false. It verifies every
 // checksum, but loads no data and changes no file, so it is safe while a daemon uses the directory.
 func Preflight(dir string, keys *Keys, clustered bool) error {
-	if HasStagedBackup(dir) {
-		dir = filepath.Join(dir, stagedDir)
-	}
-	d, err := openDirectory(dir)
+	d, err := openLiveDirectory(dir)
 	if err != nil {
 		return err
 	}
@@ -29,17 +26,25 @@ func Preflight(dir string, keys *Keys, clustered bool) error {
 	if clustered {
 		log = nopClusterLog{}
 	}
-	return d.verifyLiveJournal(keys, log)
+	return d.readLiveJournal(keys, func(files fileSet) error { return files.verifyUsable(log) })
 }
 
-// verifyLiveJournal repeats verifyUsable for as long as a daemon's changes can explain its error.
-func (d directory) verifyLiveJournal(keys *Keys, log ClusterLog) error {
+// openLiveDirectory opens the directory with the journal that the next start would load.
+func openLiveDirectory(dir string) (directory, error) {
+	if HasStagedBackup(dir) {
+		dir = filepath.Join(dir, stagedDir)
+	}
+	return openDirectory(dir)
+}
+
+// readLiveJournal repeats read for as long as a daemon's changes can explain its error.
+func (d directory) readLiveJournal(keys *Keys, read func(fileSet) error) error {
 	files, err := listFiles(d, keys)
 	if err != nil {
 		return err
 	}
 	for {
-		verifyErr := files.verifyUsable(log)
+		verifyErr := read(files)
 		if verifyErr == nil {
 			return nil
 		}

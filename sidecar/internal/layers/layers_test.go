@@ -20,7 +20,7 @@ var layers = [][]string{
 	{"status", "endings", "store/container"},
 	{"wire", "store", "contention", "session", "tenant", "nearcache", "command/commandtest", "cluster/membership", "fsutil/faultfs"},
 	{"client", "client/protocoltest", "locks/liveness", "journal"},
-	{"cluster/transport", "cluster/routing", "cluster/readlease"},
+	{"cluster/transport", "cluster/routing", "cluster/readlease", "setup/marker"},
 	{"cluster/replica"},
 	{"locks"},
 	{"survey"},
@@ -32,6 +32,7 @@ var layers = [][]string{
 	{"doctor"},
 	{"server/admin"},
 	{"app"},
+	{"setup"},
 	{"cli"},
 	{"cmd/coatcheck", "cli/genman", "wire/genmethods"},
 }

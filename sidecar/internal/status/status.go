@@ -35,6 +35,8 @@ const (
 type Report struct {
 	Version  string `json:"version"`
 	UptimeMS int64  `json:"uptime_ms"`
+	// IsStarting means that the daemon serves no data yet, typically because it is replaying its journal.
+	IsStarting bool `json:"starting,omitempty"`
 	// Scope says what Contents and the listed locks cover. It is empty in standalone mode.
 	Scope string `json:"scope,omitempty"`
 	// SessionUser owns the sessions of the client that requested the report.

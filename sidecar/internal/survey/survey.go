@@ -19,6 +19,10 @@ type Query struct {
 	Endings *endings.Query `cbor:"3,keyasint,omitzero"`
 	// Backup announces a backup that has just succeeded.
 	Backup *status.Backup `cbor:"4,keyasint,omitzero"`
+	// Profile requests the Profile of each server.
+	Profile bool `cbor:"5,keyasint,omitzero"`
+	// Probe makes each node test its paths to a future server.
+	Probe *Probe `cbor:"6,keyasint,omitzero"`
 }
 
 // Absence is the reason why a node has not responded.
@@ -40,6 +44,10 @@ type Response struct {
 	Queues []locks.Queue `cbor:"4,keyasint,omitzero"`
 
 	Endings *endings.Page `cbor:"5,keyasint,omitzero"`
+
+	// These two are nil from a node of release 0.2.
+	Profile *Profile     `cbor:"6,keyasint,omitzero"`
+	Probe   *ProbeResult `cbor:"7,keyasint,omitzero"`
 }
 
 // LockRef identifies a lock as listings do.

@@ -96,12 +96,19 @@ type Change struct {
 	Add      string `cbor:"1,keyasint,omitempty"` // name of a server
 	Remove   string `cbor:"2,keyasint,omitempty"` // name of a server
 	Replicas int    `cbor:"3,keyasint,omitempty"` // 0 keeps the current number
+	// AddSecond takes a cluster from one server to three, so that no replica ever moves to a cluster of two.
+	AddSecond string `cbor:"4,keyasint,omitempty"`
 }
 
-// Apply returns m after the change. zone is that of the added server; adding a member updates its
-// zone. If m already reflects the change, Apply returns it with the same version, so an operator
-// can repeat a command that was interrupted. Errors wrap ErrRejected.
-func (m Membership) Apply(c Change, zone string) (Membership, error) {
+// Added returns the names of the servers that the change adds.
+func (c Change) Added() []string {
+	return slices.DeleteFunc([]string{c.Add, c.AddSecond}, func(name string) bool { return name == "" })
+}
+
+// Apply returns m after the change. zones has those of the added servers, by name; adding a member
+// updates its zone. If m already reflects the change, Apply returns it with the same version, so an
+// operator can repeat a command that was interrupted. Errors wrap ErrRejected.
+func (m Membership) Apply(c Change, zones map[string]string) (Membership, error) {
 	next := m
 	next.Replicas = cmp.Or(c.Replicas, m.Replicas)
 	next.Servers = slices.Clone(m.Servers)
@@ -110,16 +117,18 @@ func (m Membership) Apply(c Change, zone string) (Membership, error) {
 	switch {
 	case added >= 0 && removed >= 0:
 		return m, Reject("%s is already a member and cannot replace %s", c.Add, c.Remove)
-	case added >= 0:
-		next.Servers[added].Zone = zone
 	case c.Add != "" && removed >= 0:
-		next.Servers[removed] = Server{Name: c.Add, Zone: zone, Slot: m.Servers[removed].Slot}
-	case c.Add != "" && c.Remove != "":
+		next.Servers[removed].Name = c.Add
+	case c.Add != "" && added < 0 && c.Remove != "":
 		return m, Reject("%s is not a member", c.Remove)
-	case c.Add != "":
-		next.Servers = append(next.Servers, Server{Name: c.Add, Zone: zone, Slot: m.unusedSlot()})
 	case removed >= 0:
 		next.Servers = slices.Delete(next.Servers, removed, removed+1)
+	}
+	for _, name := range c.Added() {
+		if next.indexOf(name) < 0 {
+			next.Servers = append(next.Servers, Server{Name: name, Slot: next.unusedSlot()})
+		}
+		next.Servers[next.indexOf(name)].Zone = zones[name]
 	}
 	next.sortServers()
 	if next.Replicas == m.Replicas && slices.Equal(next.Servers, m.Servers) {

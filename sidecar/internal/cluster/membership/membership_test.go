@@ -42,7 +42,7 @@ func TestApply(t *testing.T) {
 		{Change{Replicas: 2}, "the number of replicas must be 1, 3 or 5"},
 		{Change{Replicas: 5}, "5 replicas need at least as many servers"},
 	} {
-		next, err := m.Apply(c.change, "a")
+		next, err := m.Apply(c.change, map[string]string{c.change.Add: "a"})
 		got := fmt.Sprint(next.Version, next.Replicas, next.Servers)
 		if errors.Is(err, ErrRejected) {
 			got = err.Error()
@@ -116,7 +116,7 @@ func spread(m Membership, load map[uint64]int) int {
 
 func TestPlacement_ReplacementMovesOnlyItsReplicas(t *testing.T) {
 	m := newMembership(t, 3, "abcabc")
-	next, err := m.Apply(Change{Add: "new", Remove: "s4"}, "b")
+	next, err := m.Apply(Change{Add: "new", Remove: "s4"}, map[string]string{"new": "b"})
 	check.Must(t, err)
 	before := m.Placement()
 	for group, voters := range next.Placement() {

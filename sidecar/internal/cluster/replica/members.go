@@ -170,7 +170,7 @@ func (e *Engine) planBootstrap(names []string) (m membership.Membership, founder
 		return m, 0, fmt.Errorf("generate cluster UUID: %w", err)
 	}
 	if m, err = membership.New(id.String(), e.cfg.Replicas, servers); err != nil {
-		return m, 0, err
+		return m, 0, fmt.Errorf("%w (cluster.replicas)", err)
 	}
 	if len(withData) == 1 {
 		return m, membership.ServerID(withData[0]), nil
@@ -240,18 +240,21 @@ func (e *Engine) ChangeMembership(change membership.Change) error {
 
 // planChange returns the membership after a change, or the reason why the change is unsafe.
 func (e *Engine) planChange(change membership.Change) (membership.Membership, error) {
-	added := membership.ServerID(change.Add)
-	header := e.headerOf(added)
-	switch {
-	case change.Add == "":
-	case e.belongsToOtherCluster(e.peer(added)):
-		return e.members, membership.Reject("server %s belongs to another cluster; empty its data directory", change.Add)
-	case !e.isAlive(added):
-		return e.members, command.Unavailablef("server %s is not reachable from %s; start it first", change.Add, e.cfg.Name)
-	case header.Flags&flagHasStandaloneData != 0:
-		return e.members, membership.Reject("server %s has data of its own; empty its data directory", change.Add)
+	zones := make(map[string]string)
+	for _, name := range change.Added() {
+		added := membership.ServerID(name)
+		header := e.headerOf(added)
+		switch {
+		case e.belongsToOtherCluster(e.peer(added)):
+			return e.members, membership.Reject("server %s belongs to another cluster; empty its data directory", name)
+		case !e.isAlive(added):
+			return e.members, command.Unavailablef("server %s is not reachable from %s; start it first", name, e.cfg.Name)
+		case header.Flags&flagHasStandaloneData != 0:
+			return e.members, membership.Reject("server %s has data of its own; empty its data directory", name)
+		}
+		zones[name] = header.Zone
 	}
-	next, err := e.members.Apply(change, header.Zone)
+	next, err := e.members.Apply(change, zones)
 	if err != nil || next.Version == e.members.Version {
 		return next, err
 	}

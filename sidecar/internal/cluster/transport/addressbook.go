@@ -126,18 +126,18 @@ func (c *Cluster) Drop(id uint64) {
 	}
 }
 
-// saveLoop persists the address book whenever it changes, and a last time when ctx is done.
-func (c *Cluster) saveLoop(ctx context.Context) {
+// saveLoop persists servers, which c.mu guards, whenever they change, and a last time when ctx is done.
+func (c *Cluster) saveLoop(ctx context.Context, servers map[uint64]Address) {
 	var saved map[uint64]Address
 	for {
 		stopping := ctx.Err() != nil
 		c.mu.Lock()
-		book, changed := maps.Clone(c.book), c.changed
+		book, changed := maps.Clone(servers), c.changed
 		c.mu.Unlock()
 		var retry <-chan time.Time
 		if saved == nil || !maps.Equal(book, saved) {
 			saved = book
-			if err := stateDir(c.cfg.Dir).saveBook(c.cfg.ID, book); err != nil {
+			if err := stateDir(c.cfg.Dir).saveBook(c.cfg.bookOwner(), book); err != nil {
 				c.limitedLog.Error("failed to save the address book", "error", err)
 				saved = nil
 				retry = time.After(saveRetryInterval)

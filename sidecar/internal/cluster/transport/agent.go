@@ -94,4 +94,12 @@ func (c *Cluster) mergeReports() {
 	for id, co := range c.servers {
 		c.book[id] = co.peer.Address
 	}
+	// The book lacks the servers that are down, which may be the only ones running at the next start.
+	if len(c.remembered) > maxRemembered {
+		clear(c.remembered)
+	}
+	maps.Copy(c.remembered, c.book)
 }
+
+// maxRemembered bounds the addresses of removed servers that an agent retains.
+const maxRemembered = 128

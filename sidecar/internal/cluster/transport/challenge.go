@@ -41,7 +41,8 @@ const (
 	acceptBackoff = 100 * time.Millisecond
 )
 
-var errWrongSecret = errors.New("the peer has another secret or cluster ID")
+// ErrWrongSecret is returned when a peer fails the challenge.
+var ErrWrongSecret = errors.New("the peer has another secret or cluster ID")
 
 func (s secret) proof(role string, nonces []byte) []byte {
 	mac := hmac.New(sha256.New, s.challengeKey)
@@ -53,7 +54,7 @@ func (s secret) proof(role string, nonces []byte) []byte {
 // verifyProof accepts the proof of any secret, which allows a rolling rotation.
 func (cr *credentials) verifyProof(proof []byte, role string, nonces []byte) error {
 	if !slices.ContainsFunc(cr.secrets, func(s secret) bool { return hmac.Equal(proof, s.proof(role, nonces)) }) {
-		return errWrongSecret
+		return ErrWrongSecret
 	}
 	return nil
 }

@@ -47,6 +47,6 @@ func TestChallenge_RejectsReflectedAndReplayedProofs(t *testing.T) {
 		}
 	}
 	eventually(t, "the rejection to be logged", func() bool {
-		return logs.hasLine("rejected peer connection", errWrongSecret.Error())
+		return logs.hasLine("rejected peer connection", ErrWrongSecret.Error())
 	}, logs.String)
 }

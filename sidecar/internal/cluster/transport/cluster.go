@@ -87,6 +87,9 @@ type Cluster struct {
 	seedServers map[string]uint64       // on an agent, the server last reached at each seed address
 	greeting    map[uint64]bool         // servers to which a hello is in flight
 	joins       map[string]*joinAttempt // by gossip address
+	remembered  map[uint64]Address      // on an agent, every server that it has learned of
+	vanished    map[agentHost]time.Time // on a server; see VanishedAgents
+	probes      map[string]func()       // on a server, by ID; see AwaitProbe
 }
 
 // notifyChange wakes the background loops. The caller must hold c.mu.
@@ -125,6 +128,9 @@ func newCluster(cfg Config) *Cluster {
 		seedServers: make(map[string]uint64),
 		greeting:    make(map[uint64]bool),
 		joins:       make(map[string]*joinAttempt),
+		remembered:  make(map[uint64]Address),
+		vanished:    make(map[agentHost]time.Time),
+		probes:      make(map[string]func()),
 	}
 }
 
@@ -139,7 +145,7 @@ func (c *Cluster) start(ctx context.Context) error {
 		return err
 	}
 	if c.cfg.Agent {
-		c.self = newAddress(membership.AgentID(rand.Uint64()), creds.node)
+		c.startAgent(ctx, creds.node)
 	} else if err := c.startServer(ctx, creds.node); err != nil {
 		return err
 	}
@@ -154,6 +160,17 @@ func (c *Cluster) start(ctx context.Context) error {
 	return nil
 }
 
+// startAgent never fails, because an agent can do without the servers that it remembers.
+func (c *Cluster) startAgent(ctx context.Context, name string) {
+	c.self = newAddress(membership.AgentID(rand.Uint64()), name)
+	if remembered, err := stateDir(c.cfg.Dir).loadBook(c.cfg.bookOwner()); err == nil {
+		c.remembered = remembered
+	} else {
+		c.cfg.Log.Info("ignoring the servers that this agent knew before", "reason", err)
+	}
+	c.running.Go(func() { c.saveLoop(ctx, c.remembered) })
+}
+
 // startServer loads the server's state, opens its listeners and starts the loops that agents lack.
 func (c *Cluster) startServer(ctx context.Context, name string) error {
 	bind, advertise, err := c.cfg.resolveGossipAddrs()
@@ -163,7 +180,7 @@ func (c *Cluster) startServer(ctx context.Context, name string) error {
 	if err := stateDir(c.cfg.Dir).pinName(name); err != nil {
 		return err
 	}
-	if c.book, err = stateDir(c.cfg.Dir).loadBook(c.cfg.ID); err != nil {
+	if c.book, err = stateDir(c.cfg.Dir).loadBook(c.cfg.bookOwner()); err != nil {
 		return err
 	}
 	if c.listener, err = net.Listen("tcp", c.cfg.PeerBind); err != nil {
@@ -182,7 +199,7 @@ func (c *Cluster) startServer(ctx context.Context, name string) error {
 	c.running.Go(func() { c.acceptPeers(ctx) })
 	c.running.Go(func() { c.joinLoop(ctx) })
 	c.running.Go(func() { c.reportLoop(ctx) })
-	c.running.Go(func() { c.saveLoop(ctx) })
+	c.running.Go(func() { c.saveLoop(ctx, c.book) })
 	return nil
 }
 

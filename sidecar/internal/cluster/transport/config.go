@@ -21,14 +21,17 @@ type Config struct {
 
 	Version string // the release that this node announces
 
-	// Agent selects the agent role. An agent dials Servers, and ignores Dir, Join and the listen and
+	// Agent selects the agent role. An agent dials Servers, and ignores Join and the listen and
 	// advertise addresses.
 	Agent bool
+
+	// IsTemporary marks an agent that serves no clients, so that servers do not miss it when it is gone.
+	IsTemporary bool
 
 	// Servers lists peer addresses (host:port) for an agent. A name may resolve to many.
 	Servers []string
 
-	// Dir is an existing directory that pins the server's name and holds its address book. Empty
+	// Dir is an existing directory that holds the node's address book, and pins a server's name. Empty
 	// disables persistence.
 	Dir string
 
@@ -47,6 +50,9 @@ type Config struct {
 	// primary and all are accepted, which allows rolling rotation. The file must satisfy
 	// fsutil.ReadSecret.
 	SecretFile string
+
+	// ReadSecret optionally replaces fsutil.ReadSecret, for SecretFile and TLSKey.
+	ReadSecret func(path string) ([]byte, error)
 
 	TLSCert, TLSKey, TLSCA string  // PEM files; set all three, or none to derive them from the secret
 	TLSMode                TLSMode // applies if TLSCert is set
@@ -78,8 +84,8 @@ func ValidName(name string) bool {
 		strings.Trim(name, "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789._-") == ""
 }
 
-// defaultNodeName returns the short hostname, or "node" if that is not a valid name.
-func defaultNodeName() string {
+// DefaultNodeName returns the short hostname, or "node" if that is not a valid name.
+func DefaultNodeName() string {
 	name, _ := os.Hostname()
 	name, _, _ = strings.Cut(name, ".")
 	if !ValidName(name) {
@@ -115,8 +121,17 @@ func (cfg *Config) check() error {
 	if _, err := stateDir(cfg.Dir).checkName(creds.node); err != nil {
 		return err
 	}
-	_, err = stateDir(cfg.Dir).loadBook(cfg.ID)
+	_, err = stateDir(cfg.Dir).loadBook(cfg.bookOwner())
 	return err
+}
+
+// bookOwner names the cluster to which an address book belongs. An agent that is given other seeds
+// may have been moved to another cluster with the same secret, so it must not return to the old one.
+func (cfg *Config) bookOwner() string {
+	if cfg.Agent {
+		return cfg.ID + " at " + strings.Join(cfg.Servers, ",")
+	}
+	return cfg.ID
 }
 
 // parseSeeds returns the addresses that the node contacts first.

@@ -52,6 +52,7 @@ type conn struct {
 
 	reported   []Address // on an agent, the server's last report; guarded by Cluster.mu
 	sentReport []byte    // on a server, the last report to the agent; guarded by Cluster.reportMu
+	isLeaving  bool      // on a server, the agent has said goodbye; guarded by Cluster.mu
 
 	inFlight atomic.Int32 // incoming requests being served
 

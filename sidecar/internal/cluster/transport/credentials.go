@@ -55,7 +55,7 @@ func (cfg *Config) loadCredentials() (*credentials, error) {
 	}
 	cr := &credentials{cluster: cfg.ID, secrets: secrets, roots: x509.NewCertPool(), fromFiles: cfg.TLSCert != ""}
 	if !cr.fromFiles {
-		cr.node = cmp.Or(cfg.Name, defaultNodeName())
+		cr.node = cmp.Or(cfg.Name, DefaultNodeName())
 		return cr, cr.deriveCertificates()
 	}
 	if err := cr.loadCertificates(cfg); err != nil || cfg.TLSMode == TLSRequire {
@@ -137,7 +137,7 @@ func nodeTemplate(node, cluster string, notBefore, notAfter time.Time) *x509.Cer
 // loadCertificates loads the configured certificate and CA, and verifies the certificate as a peer
 // would so that misconfiguration is reported early.
 func (cr *credentials) loadCertificates(cfg *Config) error {
-	key, err := fsutil.ReadSecret(cfg.TLSKey)
+	key, err := cfg.readSecret(cfg.TLSKey)
 	if err != nil {
 		return fmt.Errorf("TLS private key: %w", err)
 	}

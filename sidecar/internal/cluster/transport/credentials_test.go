@@ -97,14 +97,14 @@ func TestAuth_RejectsUntrustedNodes(t *testing.T) {
 		configure    func(*Config)
 		reason       string // expected in the rejecting node's log
 	}{
-		{"wrong secret", false, func(c *Config) { c.SecretFile = secretFile(t, "some other cluster secret") }, errWrongSecret.Error()},
-		{"wrong cluster ID", false, func(c *Config) { c.ID = "prod" }, errWrongSecret.Error()},
+		{"wrong secret", false, func(c *Config) { c.SecretFile = secretFile(t, "some other cluster secret") }, ErrWrongSecret.Error()},
+		{"wrong cluster ID", false, func(c *Config) { c.ID = "prod" }, ErrWrongSecret.Error()},
 		{"wrong CA", true, func(c *Config) { configureCert(t, c, newTestCA(t), c.ID) }, "unknown authority"},
-		{"same CA but wrong cluster ID", true, func(c *Config) { c.ID = "prod"; configureCert(t, c, dir, c.ID) }, errWrongSecret.Error()},
+		{"same CA but wrong cluster ID", true, func(c *Config) { c.ID = "prod"; configureCert(t, c, dir, c.ID) }, ErrWrongSecret.Error()},
 		{"certificate without secret", true, func(c *Config) {
 			c.SecretFile = secretFile(t, "some other cluster secret")
 			configureCert(t, c, dir, c.ID)
-		}, errWrongSecret.Error()},
+		}, ErrWrongSecret.Error()},
 		{"secret without certificate", true, func(*Config) {}, "unknown authority"},
 	} {
 		t.Run(c.name, func(t *testing.T) {

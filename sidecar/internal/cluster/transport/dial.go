@@ -24,7 +24,9 @@ const (
 )
 
 var (
-	errHandshake        = errors.New("handshake")
+	// ErrHandshake is returned when a host accepts a connection, but is no server that this node may use.
+	ErrHandshake = errors.New("handshake")
+
 	errAlreadyConnected = errors.New("already connected to this server")
 )
 
@@ -84,6 +86,11 @@ func (c *Cluster) dialTargets() (targets []target) {
 	if !c.cfg.Agent {
 		return targets
 	}
+	if len(c.servers) == 0 { // otherwise the reports name all that are running
+		for _, a := range c.remembered {
+			add(a)
+		}
+	}
 	reached := make(map[string]bool)
 	for _, co := range c.servers {
 		reached[co.peer.Addr] = true
@@ -118,7 +125,7 @@ func (c *Cluster) connect(ctx context.Context, to target) {
 	c.mu.Lock()
 	spareSeed := to.id == anyServer && len(c.servers) > 0 // its return will be reported
 	c.mu.Unlock()
-	if spareSeed || errors.Is(err, errHandshake) {
+	if spareSeed || errors.Is(err, ErrHandshake) {
 		sleep(ctx, jitter(slowDialBackoff))
 		return
 	}
@@ -137,21 +144,36 @@ func sleep(ctx context.Context, d time.Duration) {
 
 // dial connects to a server and returns the registered connection.
 func (c *Cluster) dial(ctx context.Context, to target) (*conn, error) {
+	return c.authenticateServer(ctx, to.addr, func(co *conn, name string) error { return c.greetServer(co, to, name) })
+}
+
+// CheckServer returns the reason why this node cannot connect to the server at a peer address. The
+// error wraps ErrHandshake if the port is open.
+func (c *Cluster) CheckServer(ctx context.Context, addr string) error {
+	co, err := c.authenticateServer(ctx, addr, func(*conn, string) error { return nil })
+	if err == nil {
+		co.cancel(nil)
+	}
+	return err
+}
+
+// authenticateServer connects to a server, and passes the name in its certificate to greet.
+func (c *Cluster) authenticateServer(ctx context.Context, addr string, greet func(co *conn, name string) error) (*conn, error) {
 	d := net.Dialer{Timeout: connectTimeout}
-	nc, err := d.DialContext(ctx, "tcp", to.addr)
+	nc, err := d.DialContext(ctx, "tcp", addr)
 	if err != nil {
 		return nil, err
 	}
 	if err := runChallenge(ctx, nc, c.handshakeTimeout(), c.credentials.Load().challengeListener); err != nil {
-		return nil, fmt.Errorf("%w with %s: %w", errHandshake, to.addr, err)
+		return nil, fmt.Errorf("%w with %s: %w", ErrHandshake, addr, err)
 	}
 	co, name, err := c.handshakeTLS(ctx, nc, tls.Client)
 	if err == nil {
-		err = c.greetServer(co, to, name)
+		err = greet(co, name)
 	}
 	if err != nil {
 		co.cancel(err)
-		return nil, fmt.Errorf("%w with %s: %w", errHandshake, to.addr, err)
+		return nil, fmt.Errorf("%w with %s: %w", ErrHandshake, addr, err)
 	}
 	return co, nil
 }

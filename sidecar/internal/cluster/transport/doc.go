@@ -8,8 +8,9 @@
 // is there. Gossip (memberlist) only discovers addresses. A server enters the address book once it
 // has authenticated, and the book is persisted for reconnecting after a restart.
 //
-// An agent has a new random ID at each start, and no listener, gossip or files. It dials its seeds
-// and every server that a connected server reports. Agents do not connect to each other.
+// An agent has a new random ID at each start, and no listener or gossip. It dials its seeds and every
+// server that a connected server reports. While it has no connection, it also dials the servers that it
+// knew in earlier runs. Agents do not connect to each other.
 //
 // Each pair of nodes shares one TCP connection, dialed by the agent or by the server with the lower
 // ID. It carries one-way messages and concurrent requests in both directions.

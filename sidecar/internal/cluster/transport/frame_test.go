@@ -93,7 +93,7 @@ func FuzzFrame(f *testing.F) {
 }
 
 func FuzzGreeting(f *testing.F) {
-	f.Add(mustMarshal(greeting{Address{0, newAddress(membership.ServerID("a"), "a").Node, "a", "1.2.3.4:5", "[::1]:5"}, 512, minFrame, "0.2.0"}))
+	f.Add(mustMarshal(greeting{Address{0, newAddress(membership.ServerID("a"), "a").Node, "a", "1.2.3.4:5", "[::1]:5"}, 512, minFrame, "0.2.0", false}))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		g, err := decodeGreeting(b, "a")
 		if err != nil {

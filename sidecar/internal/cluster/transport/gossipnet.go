@@ -91,6 +91,8 @@ func (n *gossipNetwork) receivePackets() {
 		case err != nil:
 			n.c.limitedLog.Warn("gossip event", "detail", err.Error())
 			sleep(n.ctx, acceptBackoff)
+		case bytes.HasPrefix(buffer[:size], []byte(probePrefix)):
+			n.c.receiveProbe(string(buffer[len(probePrefix):size]))
 		case hasUnsupportedVersion(buffer[:size], n.labelSize()):
 			n.c.limitedLog.Warn("gossip event", "detail", errGossipHeader.Error(), "from", from.String())
 		case size > 0:

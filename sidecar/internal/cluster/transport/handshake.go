@@ -30,6 +30,8 @@ type greeting struct {
 	To       uint64 `json:"to"` // node ID of the intended recipient
 	MaxFrame int    `json:"max_frame"`
 	Version  string `json:"version,omitempty"` // of the sender's release
+	// SaysGoodbye is set by an agent that announces a clean stop; see Cluster.ExpectDeparture.
+	SaysGoodbye bool `json:"says_goodbye,omitempty"`
 }
 
 // FirstRelease is the version of the nodes that state none.
@@ -47,7 +49,8 @@ func (c *Cluster) VersionOf(id uint64) string {
 }
 
 func (c *Cluster) sendGreeting(co *conn, k kind, to uint64) error {
-	return co.send(frame{kind: k, body: mustMarshal(greeting{c.self, to, c.cfg.MaxFrame, c.cfg.Version})}, co.maxBacklog())
+	g := greeting{Address: c.self, To: to, MaxFrame: c.cfg.MaxFrame, Version: c.cfg.Version, SaysGoodbye: c.cfg.Agent && !c.cfg.IsTemporary}
+	return co.send(frame{kind: k, body: mustMarshal(g)}, co.maxBacklog())
 }
 
 func mustMarshal(v any) []byte {
@@ -172,6 +175,9 @@ func (c *Cluster) register(co *conn) error {
 		c.notifyChange()
 	}
 	conns[a.ID] = co
+	if co.peer.SaysGoodbye {
+		delete(c.vanished, co.host())
+	}
 	co.reauthenticate(c.credentials.Load()) // Reload may have run during the handshake
 	return nil
 }
@@ -186,6 +192,7 @@ func (c *Cluster) unregister(co *conn) {
 		return
 	}
 	delete(conns, id)
+	c.noteIfVanished(co)
 	if c.cfg.Agent {
 		maps.DeleteFunc(c.seedServers, func(_ string, server uint64) bool { return server == id })
 		c.mergeReports()

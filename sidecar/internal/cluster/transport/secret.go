@@ -57,9 +57,16 @@ func deriveKeys(text, cluster string) (secret, error) {
 	}, nil
 }
 
+func (cfg *Config) readSecret(path string) ([]byte, error) {
+	if cfg.ReadSecret != nil {
+		return cfg.ReadSecret(path)
+	}
+	return fsutil.ReadSecret(path)
+}
+
 // readSecrets loads the secret file, skipping blank lines, comments and duplicates.
 func (cfg *Config) readSecrets() (secrets []secret, err error) {
-	b, err := fsutil.ReadSecret(cfg.SecretFile)
+	b, err := cfg.readSecret(cfg.SecretFile)
 	if err != nil {
 		return nil, fmt.Errorf("secret file: %w", err)
 	}

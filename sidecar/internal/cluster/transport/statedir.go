@@ -41,7 +41,7 @@ var (
 	}
 )
 
-// stateDir is the directory that stores the server's name and address book. If it is the empty
+// stateDir is the directory that stores a node's address book and a server's name. If it is the empty
 // string, nothing is persisted.
 type stateDir string
 

@@ -26,7 +26,7 @@ func TestAddressBook_RetriesFailedWrite(t *testing.T) {
 	c := newCluster(cfg)
 	c.book[goldenAddress.ID] = goldenAddress
 	t.Cleanup(c.running.Wait)
-	c.running.Go(func() { c.saveLoop(t.Context()) })
+	c.running.Go(func() { c.saveLoop(t.Context(), c.book) })
 	eventually(t, "the write to fail", func() bool { return logs.hasLine("failed to save") }, logs.String)
 	if err := os.Mkdir(cfg.Dir, 0o700); err != nil {
 		t.Fatal(err)

@@ -131,8 +131,8 @@ func (d *delivery) isBlocking(now int64) bool {
 type wait struct {
 	lease *lease // only its constant fields may be read
 	since int64
-	// chargedSince is where the holder's charge begins, which may lie ahead.
-	chargedSince int64
+	// silentSince is the holder's last renewal if the next is long overdue, and otherwise 0.
+	silentSince int64
 }
 
 // NewGrantor returns a grantor without leases.
@@ -375,32 +375,26 @@ func (g *Grantor) appendWaits(waits []wait, group int, now int64) []wait {
 		// A server that was paused has counted no ticks, so it blames nobody for that time.
 		d.ticks++
 		observedSince := now - int64(d.ticks)*g.cfg.TickInterval.Milliseconds()
-		waits = append(waits, g.newWait(d.lease, max(d.issuedAt, observedSince)))
+		w := wait{lease: d.lease, since: max(d.issuedAt, observedSince)}
+		// The first tick may follow a renewal immediately, and the next renewal is due an interval later.
+		if overdue := time.Duration(d.lease.silentTicks-2) * g.cfg.TickInterval; overdue >= membership.ToleratedDelay {
+			w.silentSince = d.lease.renewedAt
+		}
+		waits = append(waits, w)
 	}
 	return waits
-}
-
-// newWait decides how much of a wait is charged. A holder that keeps renewing its lease is only busy, and
-// would add to the load without its near cache, so membership.ToleratedDelay of each wait is free. One that
-// has been silent for that long is paused or cut off, and pays for all of its silence.
-func (g *Grantor) newWait(l *lease, since int64) wait {
-	w := wait{lease: l, since: since, chargedSince: since + membership.ToleratedDelay.Milliseconds()}
-	if silence := time.Duration(l.silentTicks-1) * g.cfg.TickInterval; silence >= membership.ToleratedDelay {
-		w.chargedSince = min(w.chargedSince, l.renewedAt)
-	}
-	return w
 }
 
 func (g *Grantor) chargeWaits(waits []wait, now int64) {
 	if len(waits) == 0 {
 		return
 	}
-	longest := slices.MinFunc(waits, func(a, b wait) int { return cmp.Compare(a.since, b.since) })
+	// A node is charged once for overlapping waits, so its longest one must come first.
+	slices.SortStableFunc(waits, func(a, b wait) int { return cmp.Compare(a.since, b.since) })
+	longest := waits[0]
 	g.cfg.OnDelay(longest.lease.nodeName, time.Duration(now-longest.since)*time.Millisecond)
-	// A node is charged once for overlapping waits, so its dearest one must come first.
-	slices.SortStableFunc(waits, func(a, b wait) int { return cmp.Compare(a.chargedSince, b.chargedSince) })
 	for _, w := range waits {
-		if g.health.chargeDelay(w.lease.node, w.chargedSince, now, g.cfg.Probation) {
+		if g.health.chargeWait(w, now, g.cfg.Probation) {
 			g.cfg.OnProbation(w.lease.nodeName)
 		}
 	}

@@ -247,7 +247,7 @@ func TestProbation_ChargesSilentNodeForShortWaits(t *testing.T) {
 
 // As in a traffic spike, the node keeps renewing its lease, and acknowledges each invalidation late.
 func TestProbation_ChargesBusyNodeOnlyBeyondToleratedDelay(t *testing.T) {
-	for delay, wantWrites := range map[time.Duration]int{200 * time.Millisecond: 100, 300 * time.Millisecond: 8} {
+	for delay, wantWrites := range map[time.Duration]int{200 * time.Millisecond: 100, 300 * time.Millisecond: 6} {
 		f := newFixture(t)
 		writes := 0
 		for ; f.fill("a") && writes < 100 && len(f.probations) == 0; writes++ {

@@ -324,7 +324,7 @@ func TestReadLeases_StutteringAgentSpendsItsDelayBudget(t *testing.T) {
 	}{
 		"short pauses":         {pauseMillis: 220, pauses: 30, minDelayed: 30, maxDelayed: 30},
 		"one very long pause":  {pauseMillis: 10_000, pauses: 1, minDelayed: 1, maxDelayed: 1},
-		"repeated long pauses": {pauseMillis: 400, pauses: 12, minDelayed: 3, maxDelayed: 8, wantProbation: true},
+		"repeated long pauses": {pauseMillis: 400, pauses: 12, minDelayed: 2, maxDelayed: 4, wantProbation: true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			f := newCacheFixture(t, 2, func(sim *simulation) { sim.probation = testProbation })

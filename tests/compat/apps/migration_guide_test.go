@@ -69,7 +69,8 @@ func (o oldStore) startSite(t *testing.T, cfg siteConfig) *site {
 	cfg.env = o.env
 	cfg.conf = []string{harness.GracefulReload}
 	s := startSite(t, cfg)
-	writeFile(t, filepath.Join(s.app, ".env"), "SESSION_DRIVER="+o.env["SHOP_SESSIONS"]+"\n")
+	// The guide's placeholder must be Laravel's session_prefix.
+	writeFile(t, filepath.Join(s.app, ".env"), "SESSION_DRIVER="+o.env["SHOP_SESSIONS"]+"\nCOATCHECK_SESSION_PREFIX=NAMESPACE\n")
 	return s
 }
 

@@ -77,7 +77,7 @@ final class SessionNamespace
                 . "application's own session manager cannot follow a switch; call Session::forgetDrivers() after each one");
         }
         $isUnnamed = $this->isSeparate === null || ($this->isSeparate && $this->tenancy->findTenant() === null);
-        $problem = $isUnnamed && $this->claims !== null ? SwitchDetector::explainSwitch($this->tenancy, ofSessions: true) : null;
+        $problem = $isUnnamed && $this->claims !== null && $this->tenancy->mayHaveSwitched() ? SwitchDetector::explainSwitch($this->tenancy, ofSessions: true) : null;
         if ($problem !== null) {
             throw new InvalidArgumentException($problem);
         }

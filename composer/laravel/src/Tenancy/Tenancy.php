@@ -104,6 +104,16 @@ final class Tenancy
         }
     }
 
+    /** Spares most pages the work of SwitchDetector. */
+    public function mayHaveSwitched(): bool
+    {
+        $app = $this->findApplication();
+        $now = ($app === $this->app ? $this->config : $app->make('config'))->all();
+        $before = $this->boot->all();
+        return ($now['database'] ?? null) !== ($before['database'] ?? null) || ($now['session'] ?? null) !== ($before['session'] ?? null)
+            || $app->resolved('redis') || $app->resolved('cache');
+    }
+
     public function isSchedulerCentral(): bool
     {
         return $this->isSchedulerCentral;

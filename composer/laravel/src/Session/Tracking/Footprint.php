@@ -96,7 +96,7 @@ final class Footprint
         $added = [];
         foreach (preg_grep(self::UNRECORDED, [...$usage->reads(), ...$usage->writes()], PREG_GREP_INVERT) as $path) {
             $added[self::hashValue($path)] = $stamp;
-            foreach (KeyPath::listParents($path) as $parent) {
+            foreach (\str_contains($path, '.') ? KeyPath::listParents($path) : [] as $parent) {
                 $added[self::hashContents($parent)] = $stamp;
             }
         }

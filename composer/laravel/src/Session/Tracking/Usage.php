@@ -96,7 +96,7 @@ final class Usage
     private function entangledPushes(): array
     {
         $entangled = [];
-        foreach (self::listPaths($this->pushes) as $path) {
+        foreach ($this->pushes === [] ? [] : self::listPaths($this->pushes) as $path) {
             $others = self::listPaths($this->writes + array_diff_key($this->pushes, [$path => true]));
             if (KeyPath::overlapsAny($path, $others)) {
                 $entangled[] = $path;

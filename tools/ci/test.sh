@@ -234,7 +234,7 @@ run_chaos() {
 run_chaos-cluster() { CLUSTER_LONG=1 COATCHECK_TEST_LONG=1 go_test -timeout 1h -count=1 -v ./tests/cluster; }
 run_seeds() {
     local replica=./sidecar/internal/cluster/replica
-    COATCHECK_TEST_LONG=1 GOGC=400 go_test -run DetectsInjectedBugs "$replica"
+    COATCHECK_TEST_LONG=1 GOGC=400 go_test -run 'DetectsInjectedBugs|StutteringAgentDelaysFewPages' "$replica"
     GOGC=400 go_test -timeout 1h -run WipedServer "$replica" -seeds 300 -pace 10
     # A simulation owns its process's random source, so the 2,000 seeds are divided among processes.
     seq 1000 100 2900 | GOGC=400 xargs -P "$(nproc)" -I FIRST \

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 	"github.com/coatcheck/coatcheck/sidecar/internal/config"
 	"github.com/coatcheck/coatcheck/sidecar/internal/journal"
 )
@@ -85,6 +86,11 @@ func (b *backend) loadJournal() error {
 		}
 		if quarantined {
 			b.node.Engine().MarkQuarantined()
+		}
+	}
+	if b.node == nil { // a cluster's leaders do this themselves
+		for shard := range command.Shards {
+			b.store.BeginServing(shard, b.clock.Now())
 		}
 	}
 	b.markLoaded()

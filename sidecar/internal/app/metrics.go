@@ -61,6 +61,7 @@ func (m *daemonMetrics) collect(emit emitFunc) {
 	emit("coatcheck_memory_bytes", "Estimated memory used by sessions, locks and values.", s.Bytes)
 	emit("coatcheck_memory_values_bytes", "Estimated memory used by values.", s.ValueBytes)
 	emit("coatcheck_values_evicted_total", "Values evicted to stay within a memory limit.", s.Evicted)
+	emit("coatcheck_fills_refused_total", "Cache fills not stored because their key may have been invalidated meanwhile.", m.backend.store.CountRefusedFills())
 	emit("coatcheck_memory_unevictable_bytes", "Estimated memory used by named locks and by values that cannot be evicted.", s.UnevictableBytes)
 	emit("coatcheck_memory_labeled_sessions_bytes", "Estimated memory used by sessions that have a label.", s.LabeledBytes)
 	emit("coatcheck_sessions_evicted_total", "Sessions evicted to stay within a memory limit.", s.EvictedSessions)

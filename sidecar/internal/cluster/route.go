@@ -93,6 +93,7 @@ func (ex *Executor) dispatchCommand(
 	ctx context.Context, route routing.Route, c command.Command, deadline time.Time,
 ) (command.Result, error) {
 	leader := route.Leader
+	command.ConvertFillTimes(c, ex.earliestTimeOf, ex.runtime.Now)
 	switch {
 	case route.NoQuorum:
 		return command.Result{}, command.ErrNoQuorum
@@ -118,6 +119,12 @@ func (ex *Executor) dispatchCommand(
 		ex.metrics.unknown.Inc()
 	}
 	return r, fmt.Errorf("server %s: %w", ex.serverName(leader), err)
+}
+
+// earliestTimeOf returns a time that a shard's clock has reached.
+func (ex *Executor) earliestTimeOf(shard int) int64 {
+	const roundingMillis = 2 // the estimate combines readings of two clocks
+	return ex.routes.Time(membership.GroupOf(shard)) - roundingMillis
 }
 
 // executeLocally executes c on this server, waits for the commit and wakes the affected waiters.

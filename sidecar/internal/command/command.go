@@ -24,6 +24,9 @@ type Header struct {
 	Caller Caller `cbor:"6,keyasint,omitzero"`
 	// Attempt is set by a cluster's Executor while it forwards the command.
 	Attempt *Attempt `cbor:"7,keyasint,omitzero"`
+	// Writer identifies the native connection that writes a value, so that its own invalidations refuse
+	// none of its fills. It is 0 for other clients.
+	Writer uint32 `cbor:"8,keyasint,omitzero"`
 	// Now is the time of execution in Unix milliseconds. The Executor sets it. Each command of a batch
 	// has its own, because a cluster's shards have different clocks.
 	Now int64 `cbor:"-"`

@@ -79,6 +79,8 @@ type Result struct {
 	RequiredBytes int64 `cbor:"7,keyasint,omitzero"`
 	// Memory is set if Reason is Full.
 	Memory *MemoryShortage `cbor:"8,keyasint,omitzero"`
+	// Outdated reports that a fill was not stored; see Set.ReadAfterMicros.
+	Outdated bool `cbor:"9,keyasint,omitzero"`
 }
 
 // Refuse returns the result of a refused command.

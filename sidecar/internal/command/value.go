@@ -80,6 +80,11 @@ type Set struct {
 	// Bookkeeping states that the value is a rate limiter's. If it expires within a minute, a power
 	// failure may undo the write.
 	Bookkeeping bool `cbor:"-"`
+	// ReadAfterMicros makes the write a fill: a copy of data that the client has read after this Unix
+	// time on its host. If another client has invalidated the key since, the key ends up absent.
+	ReadAfterMicros int64 `cbor:"-"`
+	// Since is that time in milliseconds on the shard's clock; see ConvertFillTimes. Older servers ignore it.
+	Since int64 `cbor:"10,keyasint,omitzero"`
 	// Compressed is set by the store, which compresses Value before it locks the shard.
 	Compressed []byte `cbor:"-"`
 	// Cloned is what the store retains or packs of a Value that is not compressed. A retry after

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/clock"
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
@@ -52,6 +53,7 @@ func (l *Local) Do(ctx context.Context, c command.Command) (command.Result, erro
 	if !c.Op().SingleKey() {
 		c.Head().Now = l.clock(0)
 	}
+	command.ConvertFillTimes(c, l.clock, time.Now)
 	call := command.CallOf(ctx)
 	r := l.store.ApplyWith(c, store.Call{Clock: l.clock, Yield: call.Yield})
 	if l.persister == nil {

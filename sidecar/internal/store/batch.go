@@ -293,7 +293,7 @@ func (sh *shard) runLocked(c command.Command, isExempt bool) command.Result {
 		defer func() { sh.isExempt = false }()
 		return handlers[op].singleKey(sh, c)
 	case op.Properties().Flushes:
-		sh.tenant.flush(c)
+		sh.tenant.flush(c, Call{})
 		return command.Result{Applied: true}
 	}
 	panic("store: a batch may contain only single-key commands and flushes")

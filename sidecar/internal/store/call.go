@@ -37,6 +37,14 @@ func (call Call) refreshTime(c *command.Header, shard int) {
 	}
 }
 
+// timeOf is like refreshTime, but returns the time.
+func (call Call) timeOf(c *command.Header, shard int) int64 {
+	if call.Clock == nil {
+		return c.Now
+	}
+	return call.Clock(shard)
+}
+
 // yield lets other goroutines run. It returns false if the command was canceled. The caller must not
 // hold a shard mutex.
 func (call Call) yield() bool {

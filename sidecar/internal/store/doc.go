@@ -61,6 +61,12 @@
 // bounded table of keys that were not written since they were watched, and a missing entry aborts the
 // transaction. The table is neither journaled nor replicated, so disconnects and failures need no cleanup.
 //
+// # Fills
+//
+// A Set that copies data from elsewhere is refused if another client has invalidated its key since the
+// data was read. Facebook's memcache grants a lease with each miss for that, but a miss in the near cache
+// never reaches the store. So the client states a time, and each shard logs its recent invalidations.
+//
 // # Guarantees
 //
 //   - An exclusive lock has at most one holder.

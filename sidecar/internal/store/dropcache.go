@@ -8,6 +8,7 @@ import (
 
 func (s execution) dropCache(c *command.DropCache) command.Result {
 	s.forEachShard(c, func(w *walker) bool {
+		w.logInvalidation(invalidation{kind: scopeTenant, at: c.Now})
 		c.Response.Count += w.removeCacheEntries(c.Limit, c.Now, w.emitRecord)
 		return true
 	})

@@ -210,8 +210,8 @@ func (s execution) stats(c *command.GetStats) command.Result {
 	st.EvictedSessions = st.EvictedLabeled + st.EvictedProtected + u.evicted[command.ProbationarySessions].Load()
 	st.IsEvictingProtected = u.isEvictingProtected(c.Now)
 	if c.ShardFilter == nil { // near caches belong to no shard
-		st.NearCacheBytes = u.reserved.Load()
-		st.Bytes = st.NearCacheBytes
+		st.Bytes = u.reserved.Load()
+		st.NearCacheBytes = max(0, st.Bytes-u.invalidationBytes.Load())
 	}
 	s.forEachShard(c, func(w *walker) bool {
 		st.Values += w.valueCount

@@ -90,6 +90,7 @@ type usage struct {
 	fragmentation atomic.Int64                           // see SetFragmentation
 	limit         int64
 
+	invalidationBytes       atomic.Int64 // the part of reserved that is no near cache
 	backgroundFragmentation atomic.Int64 // replaces fragmentation on a replica, and only counts in Excess
 	protectedEvictedAt      atomic.Int64 // when a protected session was last evicted, in Unix milliseconds
 }

@@ -26,6 +26,9 @@ type Store struct {
 
 	shardBytes [command.Shards]atomic.Int64 // the sum over all tenants
 
+	servedSince [command.Shards]atomic.Int64 // see BeginServing
+
+	refusedFills         atomic.Int64
 	freeNameBytes        atomic.Int64 // the sum over all shards
 	grantsSuspendedUntil atomic.Int64 // see Salvage.SuspendGrants
 }
@@ -86,6 +89,8 @@ type shard struct {
 	// removalRevisions holds the revision of the latest value removal in each hash slot. Missing
 	// keys report it as their version.
 	removalRevisions [removalSlots]uint64
+
+	invalidations invalidationLog
 
 	_ [64]byte // prevents false sharing between adjacent shards
 }

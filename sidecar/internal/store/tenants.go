@@ -29,6 +29,8 @@ type tenant struct {
 	tierBytes [tierCount]atomic.Int64
 	// valueDraws is the state of the generator that samples values for eviction.
 	valueDraws atomic.Uint64
+	// hasFilled is set by the first fill. Until then, the shards log no invalidations.
+	hasFilled atomic.Bool
 }
 
 // tenantSet is immutable. Adding a tenant replaces the set, so lookups need no mutex.

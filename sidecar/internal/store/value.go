@@ -213,7 +213,16 @@ func (sh *shard) set(v value, c *command.Set) command.Result {
 	if c.ReturnOld {
 		r = readString(&c.Header, v, &c.Response)
 	}
+	isFill := c.Since != 0
+	if !isFill && c.If != command.IfAbsent {
+		sh.logKeyInvalidation(&c.Header)
+	}
 	if r.Status == command.Refused || !v.satisfies(c.If, c.Expected) {
+		return r
+	}
+	if isFill && sh.isOutdated(c) {
+		sh.refuseFill(v, c)
+		r.Outdated = true
 		return r
 	}
 	w := stringWrite{
@@ -246,6 +255,10 @@ func (sh *shard) saveValue(v value, c *command.Header, kind recordKind, importan
 }
 
 func (sh *shard) del(v value, c *command.Delete) command.Result {
+	sh.logKeyInvalidation(&c.Header)
+	if v.IsNil() {
+		return command.Result{}
+	}
 	if c.If >= command.IfEqual && v.hash() != nil {
 		return command.Refuse(command.WrongType)
 	}
@@ -257,6 +270,7 @@ func (sh *shard) del(v value, c *command.Delete) command.Result {
 }
 
 func (sh *shard) getDel(v value, c *command.GetDelete) command.Result {
+	sh.logKeyInvalidation(&c.Header)
 	r := readString(&c.Header, v, &c.Response)
 	if r.Found {
 		sh.deleteValue(sh.lookupBucket(&c.Header), v, c.Now)
@@ -561,19 +575,19 @@ func (s execution) flushKeyspace(c *command.Flush) command.Result { return s.flu
 func (s execution) flushTenant(c *command.FlushTenant) command.Result { return s.flush(c) }
 
 // flush atomically removes all values of a keyspace or tenant.
-func (s *Store) flush(c command.Command) command.Result {
+func (s execution) flush(c command.Command) command.Result {
 	t := s.tenant(c.Head().Keyspace.Tenant)
 	for i := range command.ShardsOf(c).All() {
 		t.shards[i].mu.Lock()
 		defer t.shards[i].mu.Unlock()
 	}
-	t.flush(c)
+	t.flush(c, s.Call)
 	return command.Result{Applied: true, Changed: true}
 }
 
 // flush applies a flush to all affected shards at one common revision. The caller must have locked
 // them.
-func (t *tenant) flush(c command.Command) {
+func (t *tenant) flush(c command.Command, call Call) {
 	shards := command.ShardsOf(c)
 	var revision uint64
 	for i := range shards.All() {
@@ -581,6 +595,7 @@ func (t *tenant) flush(c command.Command) {
 	}
 	for i := range shards.All() {
 		t.shards[i].flush(c, revision)
+		t.shards[i].logFlush(c, call.timeOf(c.Head(), i))
 	}
 	r := record{kind: flushKindOf(c), keyspace: c.Head().Keyspace, revision: revision, shards: shards}
 	for i := range shards.All() {

@@ -58,7 +58,7 @@ const (
 
 	KVGet        // value or nil
 	KVMGet       // list of values and nils
-	KVSet        // whether it was set; with `get`, `[bool, old value or nil]`
+	KVSet        // whether it was set, or `outdated`; with `get`, `[bool, old value or nil]`
 	KVMSet       // true
 	KVSetNX      // bool
 	KVDel        // number of keys deleted

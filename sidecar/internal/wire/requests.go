@@ -261,26 +261,28 @@ type KeysRequest struct {
 // SetRequest writes a value. Its options match those of the Redis SET command.
 type SetRequest struct {
 	KeyRef
-	Value       []byte `wire:"value,required"`
-	TTLMillis   int64  `wire:"ttl_ms"`
-	NX          bool   `wire:"nx"`
-	XX          bool   `wire:"xx"`
-	IfEq        []byte `wire:"ifeq"`
-	KeepTTL     bool   `wire:"keepttl"`
-	Get         bool   `wire:"get"`
-	Evictable   bool   `wire:"evictable"`
-	EvictLast   bool   `wire:"evict_last"`
-	Bookkeeping bool   `wire:"bookkeeping"`
+	Value           []byte `wire:"value,required"`
+	TTLMillis       int64  `wire:"ttl_ms"`
+	NX              bool   `wire:"nx"`
+	XX              bool   `wire:"xx"`
+	IfEq            []byte `wire:"ifeq"`
+	KeepTTL         bool   `wire:"keepttl"`
+	Get             bool   `wire:"get"`
+	ReadAfterMicros int64  `wire:"read_after_us"`
+	Evictable       bool   `wire:"evictable"`
+	EvictLast       bool   `wire:"evict_last"`
+	Bookkeeping     bool   `wire:"bookkeeping"`
 }
 
 // MSetRequest writes multiple values. Keys and Values have the same length.
 type MSetRequest struct {
-	Keys      [][]byte  `wire:"keys,required"`
-	Values    ValueList `wire:"values,required"`
-	Bucket    []byte    `wire:"bucket"`
-	TTLMillis int64     `wire:"ttl_ms"`
-	Evictable bool      `wire:"evictable"`
-	EvictLast bool      `wire:"evict_last"`
+	Keys            [][]byte  `wire:"keys,required"`
+	Values          ValueList `wire:"values,required"`
+	Bucket          []byte    `wire:"bucket"`
+	TTLMillis       int64     `wire:"ttl_ms"`
+	Evictable       bool      `wire:"evictable"`
+	EvictLast       bool      `wire:"evict_last"`
+	ReadAfterMicros int64     `wire:"read_after_us"`
 }
 
 // SetNXRequest writes a value if the key does not exist.

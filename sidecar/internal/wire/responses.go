@@ -302,12 +302,17 @@ type ValueResponse = Nullable[BinaryResponse]
 // SetResponse is encoded as Applied or, with ReturnOld, as the list [Applied, Old].
 type SetResponse struct {
 	Applied   bool
+	Outdated  bool // encoded as the text "outdated" instead
 	ReturnOld bool
 	Old       ValueResponse
 }
 
 // Encode implements Response.
 func (r SetResponse) Encode(w *Writer) {
+	if r.Outdated {
+		w.Text("outdated")
+		return
+	}
 	if !r.ReturnOld {
 		w.Bool(r.Applied)
 		return

@@ -280,6 +280,9 @@ func (g *group) maybeActivateLeader() {
 		return // see offerLeadership
 	}
 	g.acceptsDataLoss = false
+	for shard := range shardsPerGroup {
+		g.engine.cfg.Store.BeginServing(g.storeShard(shard), g.clock.now(g.engine.cfg.Clock()))
+	}
 	g.leadership.Store(&leadership{term: g.term})
 	g.activatedTick = g.engine.ticks
 	g.renewLease()

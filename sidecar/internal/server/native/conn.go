@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"net"
 	"os"
 	"runtime"
@@ -33,6 +34,7 @@ type conn struct {
 	peer          peer
 	clientInfo    *command.ClientInfo // copy-on-write, because held locks share it
 	acceptedAt    time.Time
+	writer        uint32 // see command.Header.Writer
 	handshakeDone bool
 	waits         waitSet
 
@@ -73,7 +75,7 @@ type reusedCommands struct {
 type peer struct{ pid, uid int }
 
 func newConn(s *Server, nc net.Conn) (*conn, error) {
-	c := &conn{s: s, acceptedAt: time.Now()}
+	c := &conn{s: s, acceptedAt: time.Now(), writer: max(1, rand.Uint32())}
 	var err error
 	if c.Conn, err = s.net.NewConn(nc, c); err != nil {
 		return nil, err
@@ -318,6 +320,16 @@ func (c *conn) header(bucket, key []byte) command.Header {
 	}
 	keyspace := command.Keyspace{Tenant: c.s.cfg.Tenant.Name, Bucket: c.bucket}
 	return command.Header{Keyspace: keyspace, Key: key, MaxResponseBytes: tenant.UnreservedBytes}
+}
+
+// valueHeader is like header for a command on values. Only a write names its Writer, which would lengthen
+// every forwarded read.
+func (c *conn) valueHeader(op command.Op, bucket, key []byte) command.Header {
+	h := c.header(bucket, key)
+	if op.Properties().Mutates {
+		h.Writer = c.writer
+	}
+	return h
 }
 
 // yieldAndContinue lets other connections run during a long request, and reports whether the

@@ -45,7 +45,7 @@ func respondValue(cmd *command.Get, r command.Result) (wire.ValueResponse, error
 }
 
 func kvGetDel(c *conn, req wire.KeyRef) (wire.ValueResponse, error) {
-	cmd := &command.GetDelete{Header: c.header(req.Bucket, req.Key)}
+	cmd := &command.GetDelete{Header: c.valueHeader(command.OpGetDelete, req.Bucket, req.Key)}
 	r, err := c.executeChecked(cmd)
 	return valueResponse(r.Found, &cmd.Response), err
 }
@@ -94,20 +94,23 @@ func kvMGet(c *conn, req wire.MGetRequest, w *wire.Writer) error {
 func planSet(c *conn, req wire.SetRequest) (*command.Set, error) {
 	cmd := &c.reused.set
 	*cmd = command.Set{
-		Header:      c.header(req.Bucket, req.Key),
-		Expiry:      command.Expiry{TTLMillis: req.TTLMillis},
-		Value:       req.Value,
-		If:          ifExpected(req.IfEq),
-		Expected:    req.IfEq,
-		KeepTTL:     req.KeepTTL,
-		ReturnOld:   req.Get,
-		Evictable:   req.Evictable,
-		EvictLast:   req.EvictLast,
-		Bookkeeping: req.Bookkeeping,
+		Header:          c.valueHeader(command.OpSet, req.Bucket, req.Key),
+		Expiry:          command.Expiry{TTLMillis: req.TTLMillis},
+		Value:           req.Value,
+		If:              ifExpected(req.IfEq),
+		Expected:        req.IfEq,
+		KeepTTL:         req.KeepTTL,
+		ReturnOld:       req.Get,
+		ReadAfterMicros: req.ReadAfterMicros,
+		Evictable:       req.Evictable,
+		EvictLast:       req.EvictLast,
+		Bookkeeping:     req.Bookkeeping,
 	}
 	switch {
 	case req.NX && req.XX, (req.NX || req.XX) && req.IfEq != nil:
 		return nil, c.invalidRequest("nx, xx and ifeq are mutually exclusive")
+	case req.ReadAfterMicros != 0 && (req.XX || req.IfEq != nil || req.Get):
+		return nil, c.invalidRequest("read_after_us excludes xx, ifeq and get")
 	case req.KeepTTL && req.TTLMillis > 0:
 		return nil, c.invalidRequest("ttl_ms and keepttl are mutually exclusive")
 	case req.NX:
@@ -124,10 +127,13 @@ func kvMSet(c *conn, req wire.MSetRequest) (wire.BoolResponse, error) {
 		return false, c.invalidRequest("there are %d keys but %d values", len(req.Keys), len(req.Values))
 	}
 	sets := keyCommands{
-		prototype: &command.Set{Expiry: command.Expiry{TTLMillis: req.TTLMillis}, Evictable: req.Evictable, EvictLast: req.EvictLast},
-		bucket:    req.Bucket,
-		keys:      req.Keys,
-		values:    req.Values,
+		prototype: &command.Set{
+			Expiry: command.Expiry{TTLMillis: req.TTLMillis}, Evictable: req.Evictable, EvictLast: req.EvictLast,
+			ReadAfterMicros: req.ReadAfterMicros,
+		},
+		bucket: req.Bucket,
+		keys:   req.Keys,
+		values: req.Values,
 	}
 	var firstRefusal error
 	err := c.executeOnKeys(sets, func(_ command.Command, r command.Result) error {
@@ -165,7 +171,7 @@ func planSetNX(c *conn, req wire.SetNXRequest) (*command.Set, error) {
 
 func respondSet(cmd *command.Set, r command.Result) (wire.SetResponse, error) {
 	old := valueResponse(r.Found, &cmd.Response)
-	return wire.SetResponse{Applied: r.Applied, ReturnOld: cmd.ReturnOld, Old: old}, checkResult(r)
+	return wire.SetResponse{Applied: r.Applied, Outdated: r.Outdated, ReturnOld: cmd.ReturnOld, Old: old}, checkResult(r)
 }
 
 // newCountHandler returns a handler that executes op on each key and responds with the number of
@@ -191,7 +197,7 @@ func newCountHandler(op command.Op) handler {
 			return nil, errNotBatchable
 		}
 		cmd := op.New()
-		*cmd.Head() = c.header(req.Bucket, keys[0])
+		*cmd.Head() = c.valueHeader(op, req.Bucket, keys[0])
 		return cmd, nil
 	}
 	return withBatching(newHandler(execute, admitRateLimited), plan, respondCount)
@@ -218,7 +224,7 @@ func (c *conn) respondChanged(cmd command.Command) (wire.BoolResponse, error) {
 }
 
 func kvDelIfEq(c *conn, req wire.DelIfEqRequest) (wire.BoolResponse, error) {
-	cmd := &command.Delete{Header: c.header(req.Bucket, req.Key), If: ifExpected(req.Expected), Expected: req.Expected}
+	cmd := &command.Delete{Header: c.valueHeader(command.OpDelete, req.Bucket, req.Key), If: ifExpected(req.Expected), Expected: req.Expected}
 	return c.respondChanged(cmd)
 }
 
@@ -226,7 +232,7 @@ func kvFlush(c *conn, req wire.FlushRequest) (wire.BoolResponse, error) {
 	if c.isCommandLine() {
 		c.audit("bucket flush requested", "bucket", string(req.Bucket))
 	}
-	return c.respondChanged(&command.Flush{Header: c.header(req.Bucket, nil), ByPrefix: req.ByPrefix})
+	return c.respondChanged(&command.Flush{Header: c.valueHeader(command.OpFlush, req.Bucket, nil), ByPrefix: req.ByPrefix})
 }
 
 func kvExpire(c *conn, req wire.ExpireRequest) (wire.BoolResponse, error) {

@@ -152,7 +152,7 @@ type keyCommands struct {
 
 // assign makes cmd the command for the key at index i.
 func (k *keyCommands) assign(c *conn, cmd command.Command, i int) {
-	*cmd.Head() = c.header(k.bucket, k.keys[i])
+	*cmd.Head() = c.valueHeader(cmd.Op(), k.bucket, k.keys[i])
 	if k.values != nil {
 		cmd.(*command.Set).Value = k.values[i]
 	}

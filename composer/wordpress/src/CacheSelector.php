@@ -19,7 +19,7 @@ use Coatcheck\Exception as CoatcheckException;
  * does a store that has just lost it again. Those run uncached, so their writes set the mark.
  *
  * The records are:
- * - store, a random token for this store;
+ * - store, a random token for this store, followed by one for the machine on which it was made;
  * - taken, which exists while the store must not take the cache again;
  * - other-store, which exists for a while after a write in another store has flushed the cache;
  * - server:SERVER and directory:DIRECTORY, the name that each last used;
@@ -48,6 +48,9 @@ final class CacheSelector
     private const MAX_NEW_TABLES = 10;
     private const NEW_TABLE_SECONDS = 600;
 
+    /** The last name of a directory that has found the cache in another store. */
+    private const NO_NAME = 'ffffffffffffffff';
+
     private readonly Records $records;
     private readonly string $directoryKey;
 
@@ -75,7 +78,8 @@ final class CacheSelector
      */
     public function findLastName(): string
     {
-        return $this->records->read($this->directoryKey)[0] ?? throw UnusableCacheException::because('the database is not connected yet');
+        $name = $this->records->read($this->directoryKey)[0] ?? self::NO_NAME;
+        return $name === self::NO_NAME ? throw UnusableCacheException::because('the database is not connected yet') : $name;
     }
 
     /**
@@ -112,28 +116,69 @@ final class CacheSelector
     private function selectFor(OptionsTable $options, TableState $state): CacheIdentity
     {
         $row = $state->row;
-        [$lastName, $holder, $store] = $this->records->read($this->directoryKey, "holder:$state->server:{$row?->name}", 'store');
-        $isOwnStore = $store !== null && $store === $row?->store;
-        if ($row?->store !== null && !$isOwnStore && !$this->mayTakeCache($row, $state->table)) {
-            if ($lastName !== null) {
-                $this->records->delete($this->directoryKey); // or a page cache would go on using this store
+        [$lastName, $holder, $storeRecord] = $this->records->read($this->directoryKey, "holder:$state->server:{$row?->name}", 'store');
+        $store = $storeRecord === null ? null : substr($storeRecord, 0, CacheRow::TOKEN_BYTES);
+        if ($lastName === null && $store !== null && $storeRecord !== $store . self::identifyMachine()) {
+            if (Process::isCli()) {
+                return $this->selectIn($options, $state, $store, $holder, null); // leaves the directory new, for a page
             }
+            $store = $this->records->areClustered() ? $store : $this->renameClonedStore($store);
+        }
+        try {
+            $cache = $this->selectIn($options, $state, $store, $holder, $lastName === self::NO_NAME ? null : $lastName);
+        } catch (OtherStoreException $e) {
+            $this->recordName(self::NO_NAME, $lastName); // or a page cache would go on using this store
+            throw $e;
+        }
+        $this->recordName($cache->name, $lastName);
+        return $cache;
+    }
+
+    /** @param string|null $store null if this store has no token yet */
+    private function selectIn(OptionsTable $options, TableState $state, ?string $store, ?string $holder, ?string $lastName): CacheIdentity
+    {
+        $row = $state->row;
+        if ($row?->store !== null && $row->store !== $store && !$this->mayTakeCache($row, $state->table)) {
             throw new OtherStoreException($this->settings->dsn);
         }
-        $isReady = $isOwnStore && $row?->listsTable($state->table) && $holder === $state->table && $row->mark === CacheRow::UNMARKED;
-        if (!$isReady) {
-            if ($state->isRemembered) {
-                return $this->selectFor($options, $options->read(isExact: true));
-            }
-            // A command may not have the site's socket, so only a page names its store.
-            $store = Process::isCli() ? $row?->store : $store ?? $this->records->claim('store', CacheRow::createToken());
-            $row = $this->updateRow($options, $state, $store, $holder, $lastName);
-            $this->flushIfMarked($options, $row);
+        $isOwnStore = $row?->store !== null && $row->store === $store;
+        if ($isOwnStore && $row->listsTable($state->table) && $holder === $state->table && $row->mark === CacheRow::UNMARKED) {
+            return new CacheIdentity($row->name, $store);
         }
-        if ($row->name !== $lastName) {
-            $this->records->write($this->directoryKey, $row->name, self::NAME_SECONDS);
+        if ($state->isRemembered) {
+            return $this->selectFor($options, $options->read(isExact: true));
         }
+        // A command may not have the site's socket, so only a page names its store.
+        $store = Process::isCli() ? $row?->store : $store ?? $this->createStore();
+        $row = $this->updateRow($options, $state, $store, $holder, $lastName);
+        $this->flushIfMarked($options, $row);
         return new CacheIdentity($row->name, $store);
+    }
+
+    private function recordName(string $name, ?string $lastName): void
+    {
+        if ($name !== $lastName) {
+            $this->records->write($this->directoryKey, $name, self::NAME_SECONDS);
+        }
+    }
+
+    /** A disk image has the daemon's records too. The new token is not random, so that concurrent pages agree. */
+    private function renameClonedStore(string $store): string
+    {
+        $store = CacheRow::hashToken($store, self::identifyMachine());
+        $this->records->write('store', $store . self::identifyMachine(), 0);
+        return $store;
+    }
+
+    private function createStore(): string
+    {
+        return substr($this->records->claim('store', CacheRow::createToken() . self::identifyMachine()), 0, CacheRow::TOKEN_BYTES);
+    }
+
+    /** Unlike the host name, it is the same in the containers that share a daemon. A needless change costs a flush. */
+    private static function identifyMachine(): string
+    {
+        return CacheRow::hashToken(Process::suppressWarnings(static fn () => file_get_contents('/etc/machine-id')));
     }
 
     /** The row of a copied or restored table has its source's store, which is no competitor. */

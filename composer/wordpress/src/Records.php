@@ -32,7 +32,10 @@ final class Records
         return $values;
     }
 
-    /** @throws UnusableCacheException if the daemon refuses the write */
+    /**
+     * @param int $ttlSeconds 0 for a permanent record
+     * @throws UnusableCacheException if the daemon refuses the write
+     */
     public function write(string $key, string $value, int $ttlSeconds): void
     {
         $this->set(['key' => $key, 'value' => $value, 'ttl_ms' => $ttlSeconds * 1000]);
@@ -63,6 +66,16 @@ final class Records
         $this->call('kv.flush', ['bucket' => $bucketPrefix, 'by_prefix' => true]);
     }
 
+    /**
+     * Checks whether a cluster holds the records, rather than one daemon.
+     *
+     * @throws UnusableCacheException if the daemon refuses to say
+     */
+    public function areClustered(): bool
+    {
+        return isset($this->call('server.status', [])['scope']);
+    }
+
     /** @param array<string, mixed> $params */
     private function set(array $params): mixed
     {
@@ -74,7 +87,7 @@ final class Records
     {
         $response = $this->channel->send([[$method, $params]])[0];
         if ($response instanceof CoatcheckException) {
-            throw UnusableCacheException::because("the daemon refused a write: {$response->getMessage()}");
+            throw UnusableCacheException::because("the daemon refused $method: {$response->getMessage()}");
         }
         return $response;
     }

@@ -190,12 +190,11 @@ final class Connection
     {
         $this->circuit = Circuit::Open;
         $this->cause = $e->getMessage();
-        $watcher = WriteWatcher::current();
-        $watcher?->noteMissedInvalidation();
+        WriteWatcher::current()?->noteMissedInvalidation();
         // With a permission error, each write would flush the other processes' cache until an operator acts.
         $mayContinue = $this->settings->isGraceful && !in_array($e->getReason(), Channel::PERMISSION_REASONS, true);
-        if (!$mayContinue && $watcher?->hasResponded() !== true) {
-            $watcher?->markIfNeeded(); // nothing may run after the error page
+        if (!$mayContinue && !WriteWatcher::hasResponded()) {
+            WriteWatcher::current()?->markIfNeeded(); // nothing may run after the error page
             ErrorPage::show($this->cause);
         }
         $this->logOnce("$this->cause. Using a non-persistent object cache for this request");

@@ -19,6 +19,9 @@ class Keyspace
     /** The site of global groups, and of all groups on a single site. */
     public const SHARED = 'all';
 
+    /** The response to a fill that was not stored. */
+    private const OUTDATED = 'outdated';
+
     /** Longer keys are hashed. */
     private const MAX_KEY_BYTES = 512;
 
@@ -28,6 +31,7 @@ class Keyspace
         public readonly string $group,
         private readonly Connection $connection,
         private readonly Codec $codec,
+        private readonly Fills $fills,
     ) {
     }
 
@@ -40,16 +44,19 @@ class Keyspace
      */
     public function load(array $keys, bool $force, array $local): array
     {
-        return $this->decode(array_combine($keys, $this->read($keys)));
+        $values = $this->decode(array_combine($keys, $this->read($keys)));
+        foreach (array_keys($values, null, true) as $key) {
+            $this->fills->noteMiss($this, $key);
+        }
+        return $values;
     }
 
     /**
      * @param array<array-key, mixed> $values
-     * @param int $ttlMs 0 for no expiry
      * @param array<array-key, mixed> $local
      * @return array<array-key, WriteOutcome>
      */
-    public function write(WriteMode $mode, array $values, int $ttlMs, array $local): array
+    public function write(WriteMode $mode, array $values, Ttl $ttl, array $local): array
     {
         $outcomes = $mode === WriteMode::Add ? $this->declineStillCached(array_keys(array_intersect_key($values, $local))) : [];
         $calls = [];
@@ -58,12 +65,12 @@ class Keyspace
             // A value that cannot be serialized stays local, and invalidates the one that it overwrites.
             $calls[$key] = $encoded === null
                 ? [$mode === WriteMode::Add ? 'kv.exists' : 'kv.del', []]
-                : $this->buildSet($mode, $key, ['value' => $encoded] + ($ttlMs === 0 ? [] : ['ttl_ms' => $ttlMs]));
+                : $this->buildSet($mode, $key, $encoded, $ttl);
         }
         $responses = $this->overwrite($calls) ?? $this->send($calls);
         foreach (array_keys($calls) as $key) {
             $outcomes[$key] = $this->finishWrite($mode, $key, $responses[$key] ?? null);
-            WriteWatcher::current()?->transactions->open()?->noteWrite($this, $key, $mode, $outcomes[$key], $ttlMs);
+            WriteWatcher::current()?->transactions->open()?->noteWrite($this, $key, $mode, $outcomes[$key], $ttl);
         }
         return $outcomes;
     }
@@ -193,13 +200,15 @@ class Keyspace
         return array_fill_keys(array_keys($cached), WriteOutcome::Declined);
     }
 
-    /**
-     * @param array{value: string, ttl_ms?: int} $params
-     * @return array{string, array<string, mixed>} the method and its parameters
-     */
-    protected function buildSet(WriteMode $mode, int|string $key, array $params): array
+    /** @return array{string, array<string, mixed>} the method and its parameters */
+    protected function buildSet(WriteMode $mode, int|string $key, string $encoded, Ttl $ttl): array
     {
-        return ['kv.set', $params + $mode->toParams()];
+        $params = ['value' => $encoded] + $ttl->toParams() + $mode->toParams();
+        $readAfter = $this->fills->noteWrite($this, $key, $mode, $ttl);
+        if ($readAfter !== null && $this->connection->supports(Protocol::SINCE_0_3)) {
+            $params['read_after_us'] = $readAfter;
+        }
+        return ['kv.set', $params];
     }
 
     /** @param list<array-key> $keys entries that an open transaction must delete again at its end */
@@ -209,7 +218,7 @@ class Keyspace
     }
 
     /**
-     * @param bool|int|CoatcheckException|null $response whether kv.set wrote, or how many keys
+     * @param bool|int|'outdated'|CoatcheckException|null $response whether kv.set wrote, or how many keys
      *     kv.del or kv.exists found; null if the daemon is unavailable
      */
     private function finishWrite(WriteMode $mode, int|string $key, mixed $response): WriteOutcome
@@ -226,16 +235,18 @@ class Keyspace
             $hasFailed => WriteOutcome::Failed,
             $response === true => WriteOutcome::Stored,
             $response === null, $mode === WriteMode::Set => WriteOutcome::Local,
+            // A refused row is as good as evicted. Any other add may be a lock.
+            $response === self::OUTDATED => Fills::isRow($this, $key) ? WriteOutcome::Local : WriteOutcome::Declined,
             $mode === WriteMode::Add => $response === 0 ? WriteOutcome::Local : WriteOutcome::Declined,
             default => $response === 1 ? WriteOutcome::Stored : WriteOutcome::Declined,
         };
     }
 
     /**
-     * Sends unconditional sets with the same TTL as one kv.mset.
+     * Sends sets with the same TTL as one kv.mset, if all or none are fills.
      *
      * @param array<array-key, array{string, array<string, mixed>}> $calls by key
-     * @return array<array-key, true>|null null if the calls must be sent separately, also to learn which failed
+     * @return array<array-key, true|'outdated'>|null null if the calls must be sent separately, also to learn which failed
      */
     private function overwrite(array $calls): ?array
     {
@@ -243,13 +254,22 @@ class Keyspace
             return null;
         }
         foreach ($calls as [$method, $params]) {
-            if ($method !== 'kv.set' || array_diff_key($params, ['value' => true, 'ttl_ms' => true]) !== []) {
+            if ($method !== 'kv.set' || array_diff_key($params, ['value' => true, 'ttl_ms' => true, 'read_after_us' => true]) !== []) {
                 return null;
             }
         }
         $params = array_column($calls, 1);
         $batch = $this->locateAll(array_keys($calls)) + ['values' => array_column($params, 'value'), 'ttl_ms' => $params[0]['ttl_ms'] ?? 0];
-        return $this->connection->send([['kv.mset', $batch]]) === [true] ? array_fill_keys(array_keys($calls), true) : null;
+        $fillTimes = array_column($params, 'read_after_us');
+        if ($fillTimes !== []) {
+            if (count($fillTimes) < count($calls)) {
+                return null;
+            }
+            $batch['read_after_us'] = min($fillTimes);
+        }
+        // The response does not say which fills were stored, and the caller needs no more than its local copy.
+        $response = $fillTimes === [] ? true : self::OUTDATED;
+        return $this->connection->send([['kv.mset', $batch]]) === [true] ? array_fill_keys(array_keys($calls), $response) : null;
     }
 
     /**

@@ -16,6 +16,7 @@ namespace Coatcheck\WordPress;
  * - Concurrent updates of autoloaded options do not undo each other (see AllOptions).
  * - A request cannot cache an option as missing while another creates it (see NotOptions).
  * - It holds only values of this database, and is flushed after a missed write (see CacheSelector).
+ * - A slow reader cannot put back a row that another request has invalidated (see Fills).
  * - A transaction leaves no stale entry behind, however it ends (see Transaction).
  * - A flush applies to all sites of a network, and to no other installation or group.
  * - If the daemon stays unavailable, the request fails. In graceful mode, it continues with its
@@ -30,9 +31,6 @@ final class ObjectCache
     private const FEATURES = [
         'add_multiple', 'set_multiple', 'get_multiple', 'delete_multiple', 'flush_runtime', 'flush_group',
     ];
-
-    /** Caps TTLs (at about 31,700 years) so that converting to milliseconds cannot overflow. */
-    private const MAX_TTL_SECONDS = 10 ** 12;
 
     /** The local group that holds the local caches of the other sites, indexed by site ID. */
     private const OTHER_SITES = 'coatcheck-other-sites';
@@ -73,6 +71,7 @@ final class ObjectCache
     private readonly AllOptions $allOptions;
     private readonly NotOptions $notOptions;
     private readonly Codec $codec;
+    private readonly Fills $fills;
 
     /**
      * @param Connection|null $connection null to read all settings from wp-config.php
@@ -98,6 +97,7 @@ final class ObjectCache
         $this->allOptions = new AllOptions();
         $this->notOptions = new NotOptions();
         $this->codec = new Codec();
+        $this->fills = new Fills();
         $this->multisite = $this->site !== null;
         $this->blog_prefix = $this->multisite ? "$this->site:" : '';
         if ($isFromEnvironment) {
@@ -248,6 +248,7 @@ final class ObjectCache
     public function flush_runtime(): bool
     {
         $this->cache = [];
+        $this->fills->restart();
         $this->connection->closeCircuit();
         return true;
     }
@@ -485,7 +486,7 @@ final class ObjectCache
         $method = $mode === WriteMode::Add ? 'add' : 'set';
         $data = array_filter($data, fn (int|string $key): bool => $this->validateKey($key, $method), ARRAY_FILTER_USE_KEY);
         $outcomes = $this->isPersistent($group)
-            ? $this->keyspaceFor($group)->write($mode, $data, $this->convertTtl($expire), $this->cache[$group] ?? [])
+            ? $this->keyspaceFor($group)->write($mode, $data, new Ttl($expire, $this->maxLifetimeSeconds), $this->cache[$group] ?? [])
             : array_fill_keys(array_keys($data), WriteOutcome::Local);
         foreach ($outcomes as $key => $outcome) {
             $isKept = match ($outcome) {
@@ -533,21 +534,14 @@ final class ObjectCache
     {
         $site ??= $this->site === null || isset($this->global_groups[$group]) ? Keyspace::SHARED : (string) $this->site;
         return isset(OptionsKeyspace::GROUPS[$group])
-            ? new OptionsKeyspace($site, $group, $this->connection, $this->codec, $this->allOptions, $this->notOptions)
-            : new Keyspace($site, $group, $this->connection, $this->codec);
+            ? new OptionsKeyspace($site, $group, $this->connection, $this->codec, $this->fills, $this->allOptions, $this->notOptions)
+            : new Keyspace($site, $group, $this->connection, $this->codec, $this->fills);
     }
 
     private static function normalizeGroup(mixed $group): string
     {
         // Core uses the group as an array key, which truncates a float.
         return empty($group) ? 'default' : (string) (is_float($group) ? (int) $group : $group);
-    }
-
-    /** Converts a TTL in seconds to milliseconds, where 0 also means no expiry. */
-    private function convertTtl(int $expire): int
-    {
-        $expire = $expire ?: $this->maxLifetimeSeconds;
-        return $expire === 0 ? 0 : max(1, max(0, min($expire, $this->maxLifetimeSeconds ?: self::MAX_TTL_SECONDS)) * 1000);
     }
 
     /** @param string|array<array-key, string> $salt */

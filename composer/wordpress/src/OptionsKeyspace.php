@@ -18,10 +18,11 @@ final class OptionsKeyspace extends Keyspace
         string $group,
         Connection $connection,
         Codec $codec,
+        Fills $fills,
         private readonly AllOptions $allOptions,
         private readonly NotOptions $notOptions,
     ) {
-        parent::__construct($site, $group, $connection, $codec);
+        parent::__construct($site, $group, $connection, $codec, $fills);
     }
 
     /** After a miss, the result includes the list of missing options, unless the local cache has it. */
@@ -50,13 +51,13 @@ final class OptionsKeyspace extends Keyspace
         return $values + $this->decode($summaries);
     }
 
-    public function write(WriteMode $mode, array $values, int $ttlMs, array $local): array
+    public function write(WriteMode $mode, array $values, Ttl $ttl, array $local): array
     {
         $lists = array_filter($values, fn (int|string $key): bool => NotOptions::isList($this, $key), ARRAY_FILTER_USE_KEY);
         foreach ($lists as $list => $names) {
             if ($mode->allows(exists: array_key_exists($list, $local))) {
                 $this->notOptions->write($this, (string) $list, $names);
-                WriteWatcher::current()?->transactions->open()?->noteWrite($this, $list, $mode, WriteOutcome::Stored, 0);
+                WriteWatcher::current()?->transactions->open()?->noteWrite($this, $list, $mode, WriteOutcome::Stored, $ttl);
             }
         }
         $values = array_diff_key($values, $lists);
@@ -65,7 +66,7 @@ final class OptionsKeyspace extends Keyspace
             $this->allOptions->noteUpdate($this, (array) ($local[AllOptions::KEY] ?? []), (array) $values[AllOptions::KEY]);
             $this->noteInvalidations([AllOptions::KEY]); // another update can make a reader reload it before the commit
         }
-        $outcomes = parent::write($mode, $values, $ttlMs, $local);
+        $outcomes = parent::write($mode, $values, $ttl, $local);
         if ($mode !== WriteMode::Add) {
             $this->unlist($values);
         }
@@ -94,17 +95,17 @@ final class OptionsKeyspace extends Keyspace
         return [];
     }
 
-    protected function buildSet(WriteMode $mode, int|string $key, array $params): array
+    protected function buildSet(WriteMode $mode, int|string $key, string $encoded, Ttl $ttl): array
     {
         if (!$this->isAllOptions($key)) {
-            return parent::buildSet($mode, $key, $params);
+            return parent::buildSet($mode, $key, $encoded, $ttl);
         }
         $swap = match ($mode) {
-            WriteMode::Add => $this->allOptions->buildAdd($this, $params['value']),
-            WriteMode::Set => $this->allOptions->buildOverwrite($this, $params['value']),
+            WriteMode::Add => $this->allOptions->buildAdd($this, $encoded),
+            WriteMode::Set => $this->allOptions->buildOverwrite($this, $encoded),
             WriteMode::Replace => null,
         };
-        return $swap === null ? ['kv.del', []] : ['kv.set', $swap + $params];
+        return $swap === null ? ['kv.del', []] : ['kv.set', $swap + $ttl->toParams()];
     }
 
     /**

@@ -141,7 +141,8 @@ final class OptionsTable
             "SELECT (SELECT option_value FROM `$this->name` WHERE " . self::IS_ROW . ") AS cache_row, $otherColumns"
             . " FROM `$this->name` WHERE option_name = 'siteurl'"
         );
-        return $count === 1 ? $this->wpdb->last_result[0] : throw $this->createException('read', 'WordPress is not installed');
+        $found = $count === 1 ? $this->wpdb->last_result[0] : null;
+        return $found ?? throw $this->createException('read', 'WordPress is not installed');
     }
 
     private function replaceMark(string $mark, string $condition): void

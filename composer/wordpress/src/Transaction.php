@@ -18,7 +18,8 @@ final class Transaction
     /** Setting one of these invalidates the entries that are derived from it: core's queries, and WooCommerce's groups. */
     private const VERSION_KEYS = '/^(last_changed|wc_.+_cache_prefix)$/Ds';
 
-    private const TRANSIENT_GROUPS = ['transient' => true, 'site-transient' => true];
+    /** As in Fills. */
+    public readonly int $startedAt;
 
     /** @var array<array-key, array<array-key, array<array-key, true>>> by site, group and key */
     private array $deleted = [];
@@ -38,6 +39,11 @@ final class Transaction
     /** A transaction that only reads leaves nothing stale, however it ends. */
     private bool $hasChangedRows = false;
 
+    public function __construct()
+    {
+        $this->startedAt = Fills::now();
+    }
+
     public function noteRowChange(): void
     {
         $this->hasChangedRows = true;
@@ -53,7 +59,7 @@ final class Transaction
         }
     }
 
-    public function noteWrite(Keyspace $keyspace, int|string $key, WriteMode $mode, WriteOutcome $outcome, int $ttlMs): void
+    public function noteWrite(Keyspace $keyspace, int|string $key, WriteMode $mode, WriteOutcome $outcome, Ttl $ttl): void
     {
         $isAdd = $mode === WriteMode::Add;
         if (!$isAdd && ($outcome !== WriteOutcome::Stored || preg_match(self::VERSION_KEYS, (string) $key) === 1)) {
@@ -61,7 +67,7 @@ final class Transaction
         } elseif ($outcome !== WriteOutcome::Declined && $this->admitKey($keyspace, $key)) {
             $this->stored[$keyspace->site][$keyspace->group][$key] = $this->savepointCount;
             // A transient or a lock is no copy of a row, so deleting it after the commit would lose it.
-            if (isset(self::TRANSIENT_GROUPS[$keyspace->group]) || ($isAdd && $ttlMs !== 0)) {
+            if (isset(Fills::TRANSIENT_GROUPS[$keyspace->group]) || ($isAdd && $ttl->isExplicit)) {
                 unset($this->deleted[$keyspace->site][$keyspace->group][$key]);
             }
         }

@@ -99,9 +99,9 @@ final class WriteWatcher
     }
 
     /** Checks whether it is too late for an error page. */
-    public function hasResponded(): bool
+    public static function hasResponded(): bool
     {
-        return $this->hasResponded;
+        return self::$instance !== null && self::$instance->hasResponded;
     }
 
     private function noteQuery(mixed $query): mixed

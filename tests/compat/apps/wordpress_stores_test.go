@@ -38,7 +38,8 @@ func (s wordpressFixture) checkMark(t *testing.T) {
 
 	// Plugin Check installs a site this way.
 	w.expectScript(`sql("SET sql_mode = ''", 'CREATE TABLE wp_pc_options LIKE wp_options');
-		$wpdb->set_prefix('wp_pc_'); wp_cache_flush(); add_option('blogname', 'Plugin Check'); get_option('blogname'); $wpdb->set_prefix('wp_')`, "")
+		$wpdb->set_prefix('wp_pc_'); $wpdb->insert($wpdb->options, ['option_name' => 'blogname', 'option_value' => 'Plugin Check']);
+		wp_cache_flush(); $title = get_option('blogname'); $wpdb->set_prefix('wp_'); return $title`, "Plugin Check")
 	expectTitle("refused", "a write under another table prefix")
 
 	other := harness.StartDaemon(t, harness.SocketGroupSetting())
@@ -153,6 +154,42 @@ func (s wordpressFixture) checkTwoStores(t *testing.T) {
 	newLiveSite(a, b).changePassword(b)
 }
 
+// checkClonedHost starts a second host from a copy of the first one's data directory.
+func (s wordpressFixture) checkClonedHost(t *testing.T) {
+	harness.SkipAgentRun(t, "copies a standalone daemon's data")
+	const changeMachine = `$settings = Coatcheck\WordPress\Settings::fromEnvironment(); $records = $settings->client()->bucket($settings->recordsBucket);
+		$records->set('store', substr($records->get('store'), 0, 16) . 'another machine')`
+	a, clone := s.startTwoHosts(t, "clone", siteConfig{workers: 2})
+	a.installDropIn()
+	site := newLiveSite(a)
+	a.expectScript(changeMachine, "")
+	a.Stop()
+	clone.Stop()
+	harness.Must(t, os.RemoveAll(clone.Path("data")))
+	cp(t, "-a", a.Path("data"), clone.Path("data"))
+	a.Start()
+	clone.Start()
+	clone.copyDropIn(pluginDropIn)
+	clone.mustRunWP("cache", "get", "key", "probe")
+	for range 2 {
+		old := site.password
+		site.password = rand.Text()
+		a.newBrowser().expectBody("/?probe=set-password&value="+site.password, "set")
+		clone.newBrowser().expectBody("/?probe=check-password&value="+old, "rejected")
+		clone.newBrowser().expectBody("/?probe=check-password&value="+site.password, "accepted")
+	}
+
+	// A cluster's hosts are different machines too.
+	agent := harness.StartCluster(t, "").StartAgent(harness.SocketGroupSetting())
+	a.setOverride("socket", agent.Socket())
+	clone.setOverride("socket", agent.Socket())
+	isKept := a.storeTransient()
+	a.expectScript(changeMachine, "")
+	if !isKept(clone) || !isKept(a) {
+		t.Error("a new host has flushed a cluster's cache")
+	}
+}
+
 // expireRecord deletes one of the records in the site's store, or with "", everything there.
 func (w *wordpress) expireRecord(key string) {
 	w.t.Helper()
@@ -190,6 +227,16 @@ func (s wordpressFixture) checkPreviousRelease(t *testing.T) {
 	old.database.rebuildOptionsTable("previous")
 	site.changePassword(old)
 	site.changePassword(upgraded)
+
+	// An upgraded agent sends fills to servers that do not know them.
+	cluster := harness.PrepareCluster(t)
+	for _, server := range cluster.Servers {
+		server.Binary = release.Binary
+	}
+	cluster.Bootstrap("")
+	upgraded.setOverride("socket", cluster.StartAgent(harness.SocketGroupSetting()).Socket())
+	newLiveSite(upgraded).changePassword(upgraded)
+	upgraded.expectScript(`return wp_cache_get(1, 'users')->user_login`, "admin")
 	if log := upgraded.pool.Log(); strings.Contains(log, "coatcheck: ") {
 		t.Errorf("the object cache failed:\n%s", log)
 	}
@@ -205,7 +252,7 @@ func (s wordpressFixture) checkReadOnlyDatabase(t *testing.T) {
 		"CREATE TRIGGER refuse BEFORE UPDATE ON wp_options FOR EACH ROW SIGNAL SQLSTATE '45000' SET MESSAGE_TEXT = 'read-only'")
 	w.copyDropIn(pluginDropIn)
 	const countRecords = `$settings = Coatcheck\WordPress\Settings::fromEnvironment();
-		return iterator_count($settings->client()->bucket($settings->recordsBucket)->scan())`
+		return iterator_count($settings->client()->bucket($settings->recordsBucket)->keys())`
 	expectRecords := func(limit int, after string) {
 		t.Helper()
 		if count, err := strconv.Atoi(w.runScript(countRecords)); err != nil || count > limit {

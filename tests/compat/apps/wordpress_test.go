@@ -69,19 +69,23 @@ func TestWordPress(t *testing.T) {
 		"passwords-cluster": func(t *testing.T) {
 			fixture.checkPasswords(t, "clustered", siteConfig{cluster: harness.StartCluster(t, "")})
 		},
-		"upgrade":      fixture.checkUpgrade,
-		"on-call":      fixture.checkOnCallPage,
-		"uninstall":    fixture.checkUninstall,
-		"replication":  fixture.checkReplication,
-		"sqlite":       fixture.checkSQLite,
-		"unusable-row": fixture.checkUnusableRow,
-		"transactions": fixture.checkTransactions,
-		"mark":         fixture.checkMark,
-		"two-stores":   fixture.checkTwoStores,
-		"tenant":       fixture.checkCommandOnOtherTenant,
-		"previous":     fixture.checkPreviousRelease,
-		"read-only":    fixture.checkReadOnlyDatabase,
-		"creation":     fixture.checkCreationTimeIsRemembered,
+		"upgrade":       fixture.checkUpgrade,
+		"on-call":       fixture.checkOnCallPage,
+		"uninstall":     fixture.checkUninstall,
+		"replication":   fixture.checkReplication,
+		"sqlite":        fixture.checkSQLite,
+		"unusable-row":  fixture.checkUnusableRow,
+		"transactions":  fixture.checkTransactions,
+		"mark":          fixture.checkMark,
+		"two-stores":    fixture.checkTwoStores,
+		"tenant":        fixture.checkCommandOnOtherTenant,
+		"previous":      fixture.checkPreviousRelease,
+		"read-only":     fixture.checkReadOnlyDatabase,
+		"creation":      fixture.checkCreationTimeIsRemembered,
+		"fills":         fixture.checkSlowReaders,
+		"fills-network": fixture.checkSlowReadersInNetwork,
+		"fills-cluster": fixture.checkSlowReadersInCluster,
+		"clone":         fixture.checkClonedHost,
 		"early-start": func(t *testing.T) {
 			fixture.startSite(t, "early", true).checkEarlyStart()
 		},
@@ -93,7 +97,7 @@ func TestWordPress(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			if !slices.Contains([]string{"extension", "transactions", "mark"}, name) {
+			if !slices.Contains([]string{"extension", "transactions", "mark", "fills"}, name) {
 				check.Slow(t)
 			}
 			t.Parallel()

@@ -65,7 +65,7 @@ final class OverlapTest extends OverlapTestCase
         });
         self::assertSame(['cart' => ['book' => 1], 'total' => 10], Arr::only($this->readSession($id), ['cart', 'total']));
         self::assertCount(1, $this->log->lines);
-        self::assertMatchesRegularExpression('/->block\(\).*merge_keys.*"keys":\["cart"\]/', $this->log->lines[0]);
+        self::assertMatchesRegularExpression('/->block\(\).* coatcheck\.session\.merge_keys.*"keys":\["cart"\]/', $this->log->lines[0]);
         self::assertStringNotContainsString('secret', $this->log->lines[0]);
     }
 

@@ -67,7 +67,7 @@ final class ThrowsTagsTest extends TestCase
         'SwitchDetector' => ['explainSwitch', 'findSwitches'],
         'TagIndex' => ['generateId', 'bucket', 'itemKey', 'buildDeleteCalls', 'buildInsertCalls'],
         'TaggedStore' => ['__construct', 'tags', 'hasSeparateLockStore', 'getPrefix', '__call'],
-        'Tenancy' => ['__construct', 'hasTenants', 'mayHaveSwitched', 'isSchedulerCentral', 'names', 'findApplication'],
+        'Tenancy' => ['__construct', 'hasTenants', 'mayHaveSwitched', 'isSchedulerCentral', 'names', 'findApplication', 'findConfig'],
         'Tenant' => ['isNamedIn'],
         'TenantNames' => ['__construct', 'toSuffix'],
         'TracksUsage' => [

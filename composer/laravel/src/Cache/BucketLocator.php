@@ -34,6 +34,9 @@ final class BucketLocator
     /** @var array<string, Buckets> those of $tenant and $config, by their purpose */
     private array $buckets = [];
 
+    /** @var array{string, string}|null the keyspaces of values and locks at boot */
+    private ?array $central = null;
+
     private ?Tenant $tenant = null;
     private int $recheckAt = 0;
 
@@ -53,7 +56,7 @@ final class BucketLocator
 
     public function getPrefix(): string
     {
-        return $this->prefix ?? $this->settings->findPrefix($this->isSeparate ? $this->tenancy->findApplication()->make('config') : $this->config);
+        return $this->prefix ?? $this->settings->findPrefix($this->isSeparate ? $this->tenancy->findConfig() : $this->config);
     }
 
     public function setPrefix(string $prefix): void
@@ -67,7 +70,7 @@ final class BucketLocator
     {
         if ($this->isSeparate !== null) {
             $tenant = $this->tenancy->findTenant();
-            $config = $this->isSeparate ? $this->tenancy->findApplication()->make('config') : $this->config;
+            $config = $this->isSeparate ? $this->tenancy->findConfig() : $this->config;
             if ($tenant !== $this->tenant || $config->all() !== $this->config->all()) {
                 [$this->tenant, $this->config, $this->buckets] = [$tenant, clone $config, []];
             }
@@ -148,10 +151,10 @@ final class BucketLocator
      */
     public function exchangeLockOrigins(string $bucket): array
     {
-        if (!$this->hasTenants()) {
-            return [];
+        if ($this->central === null) {
+            return []; // there are no tenants
         }
-        $store = $this->findCentralKeyspaces()[1];
+        $store = $this->central[1];
         $this->tenancy->lockOrigins?->add($store, $bucket);
         return $this->tenancy->lockOrigins?->find($store, function (): array {
             $locks = $this->settings->findKeyspaces($this->config, $this->prefix)[1];
@@ -186,7 +189,7 @@ final class BucketLocator
     /** @return array{string, string} */
     private function findCentralKeyspaces(): array
     {
-        return $this->settings->findKeyspaces($this->hasTenants() ? $this->tenancy->boot : $this->config);
+        return $this->hasTenants() ? $this->central ??= $this->settings->findKeyspaces($this->tenancy->boot) : $this->settings->findKeyspaces($this->config);
     }
 
     private function findFormerSuffix(): string
@@ -209,7 +212,7 @@ final class BucketLocator
                 $names->claim("cache:$keyspace", 'central');
             }
         }
-        return $this->createBuckets(...$keyspaces);
+        return $this->createBuckets($keyspaces[0], $keyspaces[1]);
     }
 
     /** Lets a central flush find a tenant's own prefix. If one has already missed what release 0.2 wrote there, it is made up for. */

@@ -38,6 +38,8 @@ final class CoatcheckStore extends TaggableStore implements LockProvider, Flushe
 
     private readonly Serializer $serializer;
 
+    private bool $sparesSmallValues = false;
+
     /** Those of $prefix, unless the store has a locator. */
     private ?Buckets $buckets = null;
 
@@ -131,7 +133,9 @@ final class CoatcheckStore extends TaggableStore implements LockProvider, Flushe
             $stored[Arguments::toKey($key)] = $this->serialize($value);
         }
         $writer = $this->selectBuckets()->evictableValues;
-        $small = array_filter($stored, $this->mayBeState(...));
+        $small = Protocol::supports($this->client->getTransport(), Protocol::SINCE_0_3)
+            ? array_filter($stored, static fn (string $value) => \strlen($value) <= self::MAX_SMALL_BYTES)
+            : [];
         foreach (array_chunk($small, self::MAX_SMALL_VALUES_PER_CALL, preserve_keys: true) as $chunk) {
             $params = ['keys' => array_map(strval(...), array_keys($chunk)), 'values' => array_values($chunk), 'evict_last' => true];
             $writer->call('kv.mset', $params + Arguments::toTtlParams($seconds));
@@ -409,7 +413,8 @@ final class CoatcheckStore extends TaggableStore implements LockProvider, Flushe
      */
     public function mayBeState(string $stored): bool
     {
-        return \strlen($stored) <= self::MAX_SMALL_BYTES && Protocol::supports($this->client->getTransport(), Protocol::SINCE_0_3);
+        $this->sparesSmallValues = $this->sparesSmallValues || Protocol::supports($this->client->getTransport(), Protocol::SINCE_0_3);
+        return $this->sparesSmallValues && \strlen($stored) <= self::MAX_SMALL_BYTES;
     }
 
     private function withBuckets(Buckets $buckets): self

@@ -70,7 +70,7 @@ final class StoreSettings
         $findServer = static fn (array $store) => RedisKeyspace::nameServer($boot, self::complete($store, $boot)['connection'] ?? null);
         $findKeyspace = static fn (array $store) => [$store['dsn'] ?? null, RedisKeyspace::fromConnection($boot, self::complete($store, $boot)['connection'] ?? null)
             ->qualifyPrefix((string) (self::complete($store, $boot)['prefix'] ?? $boot->get('cache.prefix')))];
-        $rivals = collect([...array_values($stores), $this->settings])->filter(fn (array $store) => $findKeyspace($store) === $findKeyspace($this->settings));
+        $rivals = collect($stores)->push($this->settings)->filter(fn (array $store) => $findKeyspace($store) === $findKeyspace($this->settings));
         $keeper = $rivals->first(static fn (array $store) => !($store['evictable'] ?? true))
             ?? $rivals->first(static fn (array $store) => $findServer($store) === $findServer([]), $rivals->first());
         return $findServer($keeper) === $findServer($this->settings) ? '' : '#server:' . $findServer($this->settings);

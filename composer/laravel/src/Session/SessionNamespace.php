@@ -101,7 +101,7 @@ final class SessionNamespace
 
     private function findCurrent(): string
     {
-        $base = $this->findBase($this->tenancy->findApplication()->make('config'));
+        $base = $this->findBase($this->tenancy->findConfig());
         $tenant = $this->isSeparate ? $this->tenancy->findTenant() : null;
         $central = RedisKeyspace::nameSessions($this->tenancy->boot);
         $names = $this->tenancy->names($this->client);

@@ -24,7 +24,7 @@ final class SwitchDetector
     public static function explainSwitch(Tenancy $tenancy, bool $ofSessions): ?string
     {
         $switches = self::findSwitches($tenancy, $ofSessions);
-        $session = $tenancy->findApplication()->make('config')->all()['session'] ?? [];
+        $session = $tenancy->findConfig()->all()['session'] ?? [];
         $before = $tenancy->boot->all()['session'] ?? [];
         foreach ($ofSessions && $session !== $before ? ['files', 'table', 'connection'] : [] as $key) {
             if (($session[$key] ?? null) !== ($before[$key] ?? null)) {

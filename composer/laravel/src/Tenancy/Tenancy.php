@@ -108,7 +108,7 @@ final class Tenancy
     public function mayHaveSwitched(): bool
     {
         $app = $this->findApplication();
-        $now = ($app === $this->app ? $this->config : $app->make('config'))->all();
+        $now = $this->findConfig()->all();
         $before = $this->boot->all();
         return ($now['database'] ?? null) !== ($before['database'] ?? null) || ($now['session'] ?? null) !== ($before['session'] ?? null)
             || $app->resolved('redis') || $app->resolved('cache');
@@ -131,6 +131,12 @@ final class Tenancy
         $current = Container::getInstance();
         $isClone = $current !== $this->app && $current instanceof Application && $current->bound(self::class) && $current->make(self::class) === $this;
         return $isClone ? $current : $this->app;
+    }
+
+    public function findConfig(): Config
+    {
+        $app = $this->findApplication();
+        return $app === $this->app ? $this->config : $app->make('config');
     }
 
     private function findBinding(Application $app): ?string
@@ -160,6 +166,7 @@ final class Tenancy
         }
     }
 
+    /** @psalm-suppress UndefinedInterfaceMethod the application is Laravel's container */
     private function watchSwitches(): void
     {
         $events = $this->app->make('events');

@@ -63,6 +63,9 @@ func (n *clusterNode) describeMembership(view cluster.Status) *status.Membership
 		}
 	}
 	slices.Sort(m.AgentVersions)
+	for _, agent := range view.Vanished {
+		m.VanishedAgents = append(m.VanishedAgents, status.VanishedAgent{Name: agent.Name, IP: agent.IP, SinceMS: agent.Since.Milliseconds()})
+	}
 	for _, s := range view.Servers {
 		server := status.Server{
 			Name:           s.Name,

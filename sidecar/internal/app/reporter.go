@@ -138,7 +138,7 @@ func (r *reporter) addContents(ctx context.Context, q status.Query, report *stat
 		report.Tenants = append(report.Tenants, row)
 	}
 	if q.Details {
-		report.Details.Locks, err = r.fetchLocks(ctx)
+		err = r.addLocks(ctx, report.Details)
 	}
 	return err
 }

@@ -80,9 +80,20 @@ func (r *reporter) describeDisk(reservedBytes int64) *status.Disk {
 	return disk
 }
 
-// fetchLocks returns the most contended and the longest-held locks, with the waiters on all nodes.
-func (r *reporter) fetchLocks(ctx context.Context) ([]status.Lock, error) {
+// addLocks adds the waiters on all nodes, and the locks that matter most.
+func (r *reporter) addLocks(ctx context.Context, d *status.Details) (err error) {
 	waiters := survey.MergeWaiters(r.backend.survey(ctx, survey.Query{Queues: status.MaxLocks}))
+	d.AllWaiters = waiters.Total
+	d.MissingNodes = waiters.Missing
+	d.Locks, err = r.fetchLocks(ctx, waiters)
+	for i := range d.Locks {
+		d.Locks[i].ReleaseCommand = releaseCommand(r.cfg, d.Locks[i])
+	}
+	return err
+}
+
+// fetchLocks returns the most contended and the longest-held locks.
+func (r *reporter) fetchLocks(ctx context.Context, waiters survey.Waiters) ([]status.Lock, error) {
 	contended := slices.SortedFunc(maps.Keys(waiters.Queues), func(a, b survey.LockRef) int {
 		return cmp.Or(waiters.Queues[b].Length-waiters.Queues[a].Length, cmp.Compare(a.Name, b.Name))
 	})

@@ -20,6 +20,7 @@ func (b *backend) survey(ctx context.Context, q survey.Query) []survey.Response 
 func (b *backend) answerSurvey(q survey.Query) (response survey.Response) {
 	if q.Queues > 0 {
 		response.Queues = b.locker.Queues(q.Tenant, q.Queues, status.MaxWaiters)
+		response.Waiters = b.locker.Waiting()
 		for _, file := range b.liveness.byTenant {
 			response.Scopes = append(response.Scopes, file.Scope())
 		}

@@ -82,7 +82,7 @@ func writeBlockingRoute(text *strings.Builder, route status.BlockingRoute) {
 	heading := "Routes that waited:"
 	if route.WaitedMS > 0 {
 		fmt.Fprintf(table, "  Waiting caused:\t%s (waits: %d, failed: %d)\n", status.FormatMillis(route.WaitedMS), route.Waits, route.FailedWaits)
-		fmt.Fprintf(table, "  Most blocked at once:\t%d\n", route.MaxBlocked)
+		fmt.Fprintf(table, "  Most blocked at once:\t%d on one host\n", route.MaxBlocked)
 	} else {
 		fmt.Fprintf(table, "  Waiting caused:\tnone (failed: %d, denied the lock without a wait)\n", route.FailedWaits)
 		heading = "Routes that would wait:"

@@ -82,6 +82,13 @@ func printMembers(w io.Writer, cluster row) error {
 		}
 		lines = append(lines, line)
 	}
+	for _, agent := range cluster.getRows("vanished_agents") {
+		lines = append(lines, fmt.Sprintf("agent %s at %s vanished %s ago",
+			formatName(agent.getString("name")), agent.getString("ip"), formatMillis(agent.getInt("since_ms"))))
+	}
+	if cluster.getInt("replicas") == 1 {
+		lines = append(lines, "there is no redundancy; that takes three servers and three replicas")
+	}
 	if advice := cluster.getString("recovery_advice"); advice != "" {
 		lines = append(lines, advice)
 	}

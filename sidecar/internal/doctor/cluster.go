@@ -38,7 +38,15 @@ func (d *daemon) checkCluster(c check) {
 		}
 	}
 	for _, s := range m.Servers {
-		checkServer(c, s)
+		checkServer(c, s, m.Replicas)
+	}
+	for _, agent := range m.VanishedAgents {
+		c.warn("Check that host and its network. Its locks are held until their leases expire. If it is gone for good, this passes after ten minutes.",
+			"agent %s at %s vanished %s ago without stopping cleanly", agent.Name, agent.IP, status.FormatMillis(agent.SinceMS))
+	}
+	if m.Replicas == 1 {
+		c.warn("Run `coatcheck cluster join --server` on further hosts until there are three servers. If there are, run `coatcheck cluster set-replicas 3`.",
+			"the cluster has no redundancy: each key is on one server, so its loss or restart is an outage")
 	}
 	if m.UnderReplicated > 0 {
 		c.warn("Start or replace any stopped server, and stop no other until `coatcheck members` shows that all have caught up. "+
@@ -54,12 +62,13 @@ func (d *daemon) checkCluster(c check) {
 	}
 }
 
-func checkServer(c check, s status.Server) {
+func checkServer(c check, s status.Server, replicas int) {
 	switch {
 	case !s.Alive:
 		c.warn(fmt.Sprintf("Start it, or run `coatcheck cluster replace %s NEW` if it is lost. "+
 			"If it is running, look in its log for rejected connections, and compare the secrets, certificates and cluster.tls_mode.",
 			s.Name), "server %s is down", s.Name)
+	case s.State == "non-member" && replicas == 1: // adding it would only double the risk
 	case s.State == "non-member":
 		c.warn(fmt.Sprintf("Run `coatcheck cluster add %s`, or stop it.", s.Name), "server %s is running, but is not a member", s.Name)
 	case s.AwaitsOperator:

@@ -160,6 +160,10 @@ func labeledSharePercent(unevictablePercent int64) int64 {
 
 // checkMemory ignores the cache and the sessions of first visits, which are expected to fill the limit.
 func (d *daemon) checkMemory(c check) {
+	if d.detailed.Contents == nil && d.role() == config.RoleAgent { // the check of the cluster has the cause
+		c.skip("Fix the cluster first, then check again.", "the memory usage is unknown, because some groups did not respond")
+		return
+	}
 	if d.detailed.Contents == nil {
 		c.skip(fixDaemonFirst, "the memory usage is unknown: %s", d.detailed.Error)
 		return
@@ -238,8 +242,8 @@ func (d *daemon) checkDisk(c check) {
 	case disk.FreeBytes < needed:
 		c.warn(fix, "%s, but the journal and the next snapshot need up to %s", free, formatBytes(needed))
 	case disk.SkipsSyncs:
-		c.warn(fixSlowDisk, "fsync takes %d ms in %s, so responses have stopped waiting for it, and a power failure could undo them",
-			disk.FsyncMS, disk.Directory)
+		c.warn(fixSlowDisk, "the disk of %s was slow within the last minute, so responses have stopped waiting for it, "+
+			"and a power failure could undo them; fsync now takes %d ms", disk.Directory, disk.FsyncMS)
 	case disk.SyncsWrites && disk.FsyncMS >= slowFsyncMS:
 		c.warn(fixSlowDisk, "fsync takes %d ms in %s, and every write waits for it", disk.FsyncMS, disk.Directory)
 	case disk.FsyncMS >= slowBackgroundFsyncMS:

@@ -121,5 +121,5 @@ func sanitize(text string) string {
 			return r
 		}
 		return unicode.ReplacementChar
-	}, text)
+	}, strings.ReplaceAll(text, "\n", "; ")) // from errors.Join
 }

@@ -70,6 +70,7 @@ func TestCheckCluster_FindsEachProblem(t *testing.T) {
 		"not bootstrapped": {func(m *status.Cluster) { m.UUID = "" }, Failed},
 		"leaderless":       {func(m *status.Cluster) { m.Leaderless = 1 }, Failed},
 		"under-replicated": {func(m *status.Cluster) { m.UnderReplicated = 1 }, Warning},
+		"no redundancy":    {func(m *status.Cluster) { m.Replicas = 1 }, Warning},
 		"critical zone":    {func(m *status.Cluster) { m.CriticalZone = "a" }, Warning},
 		"non-member":       {func(m *status.Cluster) { m.Servers[0].State = "non-member" }, Warning},
 		"diverged groups":  {func(m *status.Cluster) { m.Servers[0].AwaitsOperator = true }, Failed},
@@ -121,5 +122,17 @@ func TestReport_OmitsControlCharacters(t *testing.T) {
 	var text strings.Builder
 	if err := r.Print(&text); err != nil || strings.Contains(text.String(), "\x1b") {
 		t.Errorf("%v: %q", err, text.String())
+	}
+}
+
+func TestReportLongWait_BlamesOnlyLongHolder(t *testing.T) {
+	for heldMS, isBlamed := range map[int64]bool{16: false, 6000: true} {
+		var r Report
+		reportLongWait(r.begin("workers", ""), status.Lock{
+			ReleaseCommand: "release", Holder: status.Process{Route: "/cart", ElapsedMS: heldMS}, Waiters: []status.Process{{ElapsedMS: 6000}},
+		})
+		if f := r.Findings[0]; strings.Contains(f.Message, "/cart") != isBlamed || strings.Contains(f.Fix, "`release`") != isBlamed {
+			t.Errorf("after %d ms: %+v", heldMS, f)
+		}
 	}
 }

@@ -29,8 +29,10 @@ func ListProblems(report status.Report) []Finding {
 	return problems
 }
 
-const fixBlockedRequests = "Find the holder with `coatcheck locks`, and release its lock with `coatcheck sessions release HANDLE --force`. " +
-	"`coatcheck contention` names the routes that should close their session earlier."
+const (
+	fixSlowRoutes      = "`coatcheck contention` names the routes that should close their session earlier."
+	fixBlockedRequests = "Find the holder with `coatcheck locks`, and release its lock with `coatcheck sessions release HANDLE --force`. " + fixSlowRoutes
+)
 
 // longSessionWaitMS is the wait for a session lock at which a visitor takes the site for broken.
 const longSessionWaitMS = 5000
@@ -53,11 +55,25 @@ func (d *daemon) checkWorkers(c check) {
 	}
 	for _, lock := range d.detailed.Details.Locks {
 		if lock.Kind == "session" && len(lock.Waiters) > 0 && lock.Waiters[0].ElapsedMS >= longSessionWaitMS {
-			c.warn(strings.Replace(fixBlockedRequests, "HANDLE", lock.Name, 1), "a request has been waiting for session %s for %s, which %s holds",
-				lock.Name, status.FormatMillis(lock.Waiters[0].ElapsedMS), cmp.Or(lock.Holder.Route, "another request"))
+			reportLongWait(c, lock)
 			return
 		}
 	}
+}
+
+// reportLongWait blames the holder only if it has caused most of the wait.
+func reportLongWait(c check, lock status.Lock) {
+	waited := lock.Waiters[0].ElapsedMS
+	message := fmt.Sprintf("a request has been waiting for session %s for %s", lock.Name, status.FormatMillis(waited))
+	if 2*lock.Holder.ElapsedMS < waited {
+		c.warn(fixSlowRoutes, "%s, mostly behind requests that have ended", message)
+		return
+	}
+	fix := fixSlowRoutes
+	if lock.ReleaseCommand != "" {
+		fix = "To release the lock, run `" + lock.ReleaseCommand + "`. " + fix
+	}
+	c.warn(fix, "%s, which %s holds", message, cmp.Or(lock.Holder.Route, "another request"))
 }
 
 func describeLoad(w *status.Workers) string {

@@ -74,6 +74,7 @@ func (j *joiner) begin(ctx context.Context) error {
 	if err := j.startNode(ctx); err != nil {
 		err = j.revertAfter(ctx, err)
 		if ctx.Err() == nil && !errors.Is(err, errHasState) {
+			j.Out = io.Discard
 			_, cause := j.checkCluster(ctx, t) // another host may have taken the name meanwhile
 			err = errors.Join(err, cause)
 		}
@@ -145,11 +146,14 @@ func (j *joiner) reportOldData() {
 		return
 	}
 	count, err := j.countState(dir)
-	if err != nil {
+	switch {
+	case err != nil:
 		j.printf("The old data is in %s, and could not be counted: %v", dir, err)
-		return
+	case count.IsZero():
+		j.printf("The old journal had no sessions, locks or other state. It is in %s.", dir)
+	default:
+		j.printf("The old data is in %s (%s). Delete it when you no longer need it.", dir, count)
 	}
-	j.printf("The old data is in %s (%s). Delete it when you no longer need it.", dir, count)
 }
 
 func (j *joiner) countState(dir string) (journal.StateCount, error) {

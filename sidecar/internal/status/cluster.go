@@ -32,6 +32,8 @@ type Membership struct {
 	AgentVersions   []string `json:"agent_versions,omitempty"` // the distinct ones, sorted
 	AgentList       []Agent  `json:"agent_list,omitempty"`     // only with Query.Details
 
+	VanishedAgents []VanishedAgent `json:"vanished_agents,omitempty"`
+
 	Survivors      []Survivors `json:"survivors,omitempty"`       // of the groups without a leader
 	RecoveryAdvice string      `json:"recovery_advice,omitempty"` // set if an operator has to act
 }
@@ -101,4 +103,11 @@ type Agent struct {
 	Name    string `json:"name"`
 	Self    bool   `json:"self"`
 	Version string `json:"version"` // empty if it is unknown
+}
+
+// VanishedAgent is an agent that has disconnected within the last ten minutes without stopping cleanly.
+type VanishedAgent struct {
+	Name    string `json:"name"`
+	IP      string `json:"ip"`
+	SinceMS int64  `json:"since_ms"`
 }

@@ -26,6 +26,8 @@ type Lock struct {
 	MoreHolders  int       `json:"more_holders"`
 	Waiting      int       `json:"waiting"`
 	Waiters      []Process `json:"waiters"` // head of the queue
+	// ReleaseCommand frees the lock from a shell on this host. It is empty if the tenant has no socket here.
+	ReleaseCommand string `json:"release_command,omitempty"`
 }
 
 // Scope returns the bucket of a named lock or the owner and namespace of a session, for display.

@@ -191,6 +191,10 @@ type Details struct {
 	Sockets        []string `json:"sockets"`          // of all tenants
 	Clients        []Client `json:"clients"`
 
+	// AllWaiters is Usage.Waiters for all nodes. Like the waiters of Locks, it lacks those of MissingNodes.
+	AllWaiters   int      `json:"all_waiters"`
+	MissingNodes []string `json:"missing_nodes,omitempty"`
+
 	// The Unix users that have used the default tenant's values or named locks since startup, and those
 	// that site_user has refused. Aliases are resolved, and root and the daemon's user are left out.
 	ValueUsers   []string `json:"value_users,omitempty"`

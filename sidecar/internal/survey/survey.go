@@ -48,6 +48,9 @@ type Response struct {
 	// These two are nil from a node of release 0.2.
 	Profile *Profile     `cbor:"6,keyasint,omitzero"`
 	Probe   *ProbeResult `cbor:"7,keyasint,omitzero"`
+
+	// Waiters accompanies Queues, and also counts the waiters of other queues and tenants.
+	Waiters int `cbor:"8,keyasint,omitzero"`
 }
 
 // LockRef identifies a lock as listings do.

@@ -10,8 +10,10 @@ import (
 
 // Waiters combines the lock queues of all nodes.
 type Waiters struct {
-	Queues map[LockRef]Queue
-	nodes  map[uint64]string // by liveness scope
+	Queues  map[LockRef]Queue
+	Total   int               // including those of the queues that were not reported
+	Missing []string          // the nodes that have not responded
+	nodes   map[uint64]string // by liveness scope
 }
 
 // Queue has the waiters for one lock.
@@ -27,7 +29,12 @@ func MergeWaiters(responses []Response) Waiters {
 		for _, scope := range response.Scopes {
 			w.nodes[scope] = response.Node
 		}
+		if response.Absence != "" {
+			w.Missing = append(w.Missing, response.Node)
+		}
+		listed := 0
 		for _, local := range response.Queues {
+			listed += local.Length
 			queue := w.Queues[RefOf(&local.Lock)]
 			queue.Length += local.Length
 			for _, waiter := range local.Head {
@@ -39,6 +46,7 @@ func MergeWaiters(responses []Response) Waiters {
 			queue.Head = queue.Head[:min(len(queue.Head), status.MaxWaiters)]
 			w.Queues[RefOf(&local.Lock)] = queue
 		}
+		w.Total += max(response.Waiters, listed) // release 0.2 states no total
 	}
 	return w
 }

@@ -67,7 +67,7 @@ server {
     location ~ \.php$ { include snippets/fastcgi-php.conf; fastcgi_pass unix:/run/php/php8.2-fpm.sock; }
 }
 NGINX
-    [[ $phase == chroot ]] || systemctl restart nginx
+    [[ $phase != install ]] || systemctl restart nginx
 }
 
 # Runs the first three code blocks of docs/install.md verbatim.
@@ -361,6 +361,12 @@ case $phase in
         test_session_locking
         kill "$(cat daemon.pid)"
         test_purge
+        ;;
+    site) # for cluster.sh
+        install_site
+        sed -i 's/127.0.0.1:80;/80;/' /etc/nginx/sites-available/default
+        dpkg --install initial/*.deb >apt.log 2>&1 || die "dpkg: $(tail -n 20 apt.log)"
+        echo 'session.save_handler = coatcheck' >>/etc/php/8.2/fpm/php.ini
         ;;
     install)
         install_site

@@ -1,7 +1,8 @@
 #!/usr/bin/env bash
 # Tests installation, upgrade, reboot and purge of the Debian packages on a clean system of the
 # host's Debian release, with systemd, nginx and php-fpm, and runs the commands of the migration,
-# encryption and backup guides there. Used by `make test SUITE=deb`. Requires root.
+# encryption, backup and cluster guides there. Used by `make test SUITE=deb`. Requires root.
+# COATCHECK_TEST_CLUSTER_ONLY=1 skips all but the last.
 #
 # The system boots under systemd-nspawn with a private network. Where that is unavailable, set
 # COATCHECK_DEB_CHROOT=1 to run only the tests that do not need systemd, in a chroot. The base system
@@ -52,6 +53,18 @@ run_in_chroot() {
     tools/ci/chroot.sh --private-network "$work/root" /test/guest.sh
 }
 
+# test_cluster prepares a layer with the packages and a site, from which several hosts boot.
+test_cluster() {
+    local layer=$work/cluster
+    mkdir -p "$layer"/{root,upper,overlay}
+    mount -t overlay -o "lowerdir=$cache,upperdir=$layer/upper,workdir=$layer/overlay" overlay "$layer/root"
+    cp -r "$work/root/test" "$layer/root/"
+    echo site >"$layer/root/test/phase"
+    systemd-nspawn --quiet --directory "$layer/root" --private-network --register=no --keep-unit --console=pipe /test/guest.sh </dev/null
+    umount "$layer/root"
+    unshare --net --mount tests/dist/deb/cluster.sh "$layer/upper:$cache" "$layer"
+}
+
 main() {
     local php
     ((EUID == 0)) || die 'must be run as root to create and boot a container'
@@ -59,7 +72,7 @@ main() {
     make --no-print-directory deb
     php=$(php-config --version | cut -d . -f 1,2)
     work=$(mktemp -d)
-    trap 'umount "$work/root" 2>/dev/null; rm -rf "$work"' EXIT
+    trap 'umount "$work"/{,cluster/}root 2>/dev/null; rm -rf "$work"' EXIT
     trap 'exit 130' INT TERM
     tools/ci/debootstrap.sh "$release" "$cache" systemd-sysv dbus nginx-light "php$php-fpm" "php$php-cli" curl ca-certificates
     mkdir -p "$work"/{root,upper,overlay}
@@ -81,6 +94,8 @@ main() {
         return
     fi
     can_boot || die 'systemd-nspawn cannot start a container; COATCHECK_DEB_CHROOT=1 skips the tests that need it'
+    test_cluster
+    [[ -z ${COATCHECK_TEST_CLUSTER_ONLY:-} ]] || return 0
     boot install
     tests/dist/check-licenses.sh "$work/root/usr/bin/coatcheck" "$work/root/usr/share/doc/coatcheck/copyright"
     boot reboot --drop-capability=CAP_SYS_NICE

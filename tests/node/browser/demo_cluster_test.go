@@ -151,6 +151,7 @@ func TestClusterDemo_ShowsWrongCountAndFailures(t *testing.T) {
 		c := p.readCounter()
 		return c.failed > 0, fmt.Sprintf("%+v", c)
 	})
+	p.waitForText("Requests are failing.")
 }
 
 func TestClusterDemo_InterruptCleansUpWhileServerIsDown(t *testing.T) {

@@ -227,6 +227,10 @@ func TestDemo_StuckLockCanBeReleasedAtHumanSpeed(t *testing.T) {
 	page.clickAndWaitForLoad("button.danger")
 	page.waitForText("Released the lock")
 	p.waitForText("/cart.php finished after")
+	p.waitForText("You released the lock")
+	if focused := p.evaluate("document.activeElement.id"); focused != "send-stuck" {
+		t.Errorf("the page has moved from the outcome to %q", focused)
+	}
 }
 
 func TestDemo_ExplainsTranscriptsAndErrors(t *testing.T) {

@@ -3,6 +3,7 @@ package browser
 import (
 	"fmt"
 	"net/http"
+	"os"
 	"os/exec"
 	"path/filepath"
 	"strings"
@@ -91,4 +92,33 @@ func TestStatusPage_NamesNodesOfHolderAndWaiter(t *testing.T) {
 		}
 		p.assertReadable()
 	}
+}
+
+func TestStatusPage_NoticesRestartWithOtherSettings(t *testing.T) {
+	check.Slow(t)
+	address := findFreeAddress(t, "127.0.0.1")
+	c := harness.StartCluster(t, "")
+	agent := c.NewAgent("cluster.name = 'web1'\n")
+	agent.Env = append(agent.Env, "COATCHECK_ADMIN="+address)
+	standalone := harness.NewDaemon(t, "")
+	standalone.Env = []string{"COATCHECK_ADMIN=" + address}
+	standalone.Launch()
+	standalone.AwaitLog("ready")
+	standalone.Dial("s").MustCall("lock.acquire", "name", "nightly report", "token", "t")
+	p := openTab(t, "http://"+address)
+	p.waitForText("A standalone daemon")
+	p.waitForText("coatcheck locks release --force")
+	p.waitForText("< 1 %")
+	p.assertReadable()
+
+	standalone.Stop()
+	agent.Launch()
+	p.waitForText("The agent web1")
+	p.waitForText("Groups with a leader")
+
+	agent.Stop()
+	harness.Must(t, os.WriteFile(agent.Path("token"), []byte(strings.Repeat("t", 16)), 0o600))
+	agent.Env = append(agent.Env, "COATCHECK_ADMIN_TOKEN_FILE=DIR/token")
+	agent.Launch()
+	p.waitForText("now requires a token")
 }

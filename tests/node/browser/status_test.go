@@ -10,6 +10,7 @@ import (
 	"net/http/httputil"
 	"net/url"
 	"os"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -157,6 +158,9 @@ func TestStatusPage_FollowsClusterThroughOutage(t *testing.T) {
 	p.waitForText("The memory usage is unknown.")
 	p.waitForText("server2 is down")
 	p.waitForText("is draining or on probation")
+	if headline := p.evaluate("document.getElementById('headline').innerText"); regexp.MustCompile(`[0-9a-f]{16}|\x{fffd}`).MatchString(headline) {
+		t.Errorf("the headline is garbled: %s", headline)
+	}
 	p.assertReadable()
 
 	c.Servers[0].Kill()

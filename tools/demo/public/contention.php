@@ -55,6 +55,7 @@ beginPage('Who blocks whom – coatcheck demo', 'One visitor sends four requests
             <p>Now the slow route hangs for 25 s. Meanwhile, open the
                 <a href="<?= escapeHtml($statusUrl) ?>#locks" target="_blank">status page</a> and release its lock.
                 The waiting requests finish immediately.</p>
+            <?= $run === 'stuck' ? renderStuckOutcome($responses) : '' ?>
             <form method="post" data-pending="The lock is held. Release it on the status page…">
                 <input type="hidden" name="run" value="stuck"><button id="send-stuck">Hold the lock for 25 s</button>
             </form>

@@ -9,6 +9,9 @@ let count = 0;
 let succeeded = 0;
 let failed = 0;
 let longestPauseMs = 0;
+// A pause starts with a request, not with the previous response, because browsers delay the timers
+// of background tabs. It ends with the next success.
+let waitingSince = null;
 
 // Returns the new count, or null if the request failed.
 async function incrementCounter() {
@@ -26,6 +29,7 @@ async function incrementCounter() {
 }
 
 function describeAccuracy() {
+  if (waitingSince !== null) return { style: 'bad', text: 'Requests are failing. Are two servers running?' };
   if (count === succeeded) return { style: 'good', text: 'The count is exact.' };
   const excess = count - succeeded;
   const isExplainedByFailures = excess > 0 && excess <= failed;
@@ -44,9 +48,6 @@ function renderCounter() {
   document.getElementById('hosts').textContent = hosts.sort().join(', ');
 }
 
-// A pause starts with a request, not with the previous response, because browsers delay the timers
-// of background tabs.
-let waitingSince = null;
 for (;;) {
   waitingSince ??= performance.now();
   // nginx alternates between the hosts, so two requests make them compete for the lock. The first

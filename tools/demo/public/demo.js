@@ -26,7 +26,7 @@ document.addEventListener('submit', async (event) => {
     for (const selector of card ? ['.stats', `#${card.id}`] : ['main']) {
       document.querySelector(selector).replaceWith(document.adoptNode(page.querySelector(selector)));
     }
-    document.querySelector(card ? `#${card.id} button` : '#send').focus();
+    document.querySelector(card ? `#${card.id} button` : `#${button.id || 'send'}`).focus();
   } catch (error) {
     form.append(Object.assign(document.createElement('p'), { className: 'error', role: 'alert', textContent: error.message }));
     button.textContent = label;

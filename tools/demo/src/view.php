@@ -54,6 +54,23 @@ function renderResult(array $result): string
 }
 
 /**
+ * Says how the hold of report.php?stuck=1 has ended.
+ *
+ * @param list<array{path: string, status: int, duration_ms: float, body: array<string, mixed>}> $responses
+ */
+function renderStuckOutcome(array $responses): string
+{
+    $seconds = max(0.0, ...array_column($responses, 'duration_ms')) / 1000.0;
+    [$style, $verdict] = match (true) {
+        array_unique(array_column($responses, 'status')) !== [200] => ['bad', 'Some requests failed'],
+        $seconds < 25.0 => ['good', 'You released the lock'],
+        default => ['bad', 'Nobody released the lock'],
+    };
+
+    return sprintf('<p class="verdict %s" role="status"><strong>%s</strong> The other requests waited for %.1F s.</p>', $style, $verdict, $seconds);
+}
+
+/**
  * Renders a timeline with one bar per request, split into waiting and running time.
  *
  * @param non-empty-list<array{path: string, status: int, duration_ms: float, body: array<string, mixed>}> $responses

@@ -112,8 +112,8 @@ func (c *Cluster) NameOf(id uint64) (name string, ok bool) {
 	if agent := c.agents[id]; agent != nil {
 		return agent.peer.Name, true
 	}
-	server, ok := c.book[id]
-	return server.Name, ok
+	name = cmp.Or(c.book[id].Name, c.remembered[id].Name)
+	return name, name != ""
 }
 
 // Drop removes a disconnected server from the address book. It is added back if it reconnects.

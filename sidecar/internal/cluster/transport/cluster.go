@@ -275,7 +275,7 @@ func (c *Cluster) connsFor(id uint64) map[uint64]*conn {
 func (c *Cluster) Call(ctx context.Context, id uint64, body []byte) ([]byte, error) {
 	co := c.connTo(id)
 	if co == nil {
-		return nil, fmt.Errorf("%w: no connection to node %016x", ErrNotSent, id)
+		return nil, fmt.Errorf("%w: no connection", ErrNotSent) // the caller names the node
 	}
 	return co.roundTrip(ctx, body)
 }

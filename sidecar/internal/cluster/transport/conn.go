@@ -294,7 +294,7 @@ func (co *conn) roundTrip(ctx context.Context, body []byte) ([]byte, error) {
 	case <-ctx.Done():
 		cause = context.Cause(ctx)
 	case <-co.ctx.Done():
-		cause = fmt.Errorf("lost connection to node %s: %w", co.peer.Node, context.Cause(co.ctx))
+		cause = fmt.Errorf("lost connection to node %s: %w", co.peer.Name, context.Cause(co.ctx))
 	}
 	co.withdrawRequest(id, requestID)
 	if _, pending := co.removeCall(requestID); !pending {
@@ -319,9 +319,9 @@ func (co *conn) deliverResponse(f frame) {
 	r := callResult{body: f.body}
 	switch f.kind {
 	case kindRequestRejected:
-		r = callResult{err: fmt.Errorf("%w: node %s rejected the request: %s", ErrNotSent, co.peer.Node, f.body)}
+		r = callResult{err: fmt.Errorf("%w: node %s rejected the request: %s", ErrNotSent, co.peer.Name, f.body)}
 	case kindError:
-		r = callResult{err: fmt.Errorf("%w: %w: node %s: %s", ErrNoResponse, ErrRemote, co.peer.Node, f.body)}
+		r = callResult{err: fmt.Errorf("%w: %w: node %s: %s", ErrNoResponse, ErrRemote, co.peer.Name, f.body)}
 	}
 	if call, ok := co.removeCall(f.requestID); ok { // not found if the call timed out or was canceled
 		call.result <- r
@@ -341,7 +341,7 @@ func (co *conn) expireCalls() {
 			co.calls.pending[requestID] = call
 		} else if now.After(call.deadline) {
 			delete(co.calls.pending, requestID)
-			call.result <- callResult{err: fmt.Errorf("%w: request to node %s timed out", ErrNoResponse, co.peer.Node)}
+			call.result <- callResult{err: fmt.Errorf("%w: request to node %s timed out", ErrNoResponse, co.peer.Name)}
 		}
 	}
 }

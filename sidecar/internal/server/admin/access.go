@@ -73,7 +73,9 @@ func (s *server) authenticate(h http.Handler) http.Handler {
 		case isUnix(r), s.cfg.Token != "" && (publicPaths[r.URL.Path] || s.hasValidToken(r)):
 			h.ServeHTTP(w, r)
 		case s.cfg.Token != "":
-			w.Header().Set("WWW-Authenticate", `Basic realm="coatcheck", charset="UTF-8"`)
+			if !r.URL.Query().Has("refresh") { // a login dialog would hide the status from the page's script
+				w.Header().Set("WWW-Authenticate", `Basic realm="coatcheck", charset="UTF-8"`)
+			}
 			http.Error(w, "authentication required: send the token from admin_token_file as a bearer token or password", http.StatusUnauthorized)
 		case !isLoopback(r.Host):
 			http.Error(w, fmt.Sprintf("host %q is not a loopback address: use localhost, 127.0.0.1 or [::1]", r.Host), http.StatusMisdirectedRequest)

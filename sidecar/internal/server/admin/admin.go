@@ -17,6 +17,7 @@ import (
 	"net/http/pprof"
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -51,7 +52,7 @@ const (
 
 // New returns the handler for all admin endpoints.
 func New(cfg Config) http.Handler {
-	s := &server{cfg}
+	s := &server{cfg: cfg}
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /healthz", s.handleHealth)
 	mux.HandleFunc("GET /readyz", handleCheck(cfg.Ready, "ready"))
@@ -122,7 +123,10 @@ func isLoopback(host string) bool {
 	return strings.EqualFold(host, "localhost") || net.ParseIP(host).IsLoopback()
 }
 
-type server struct{ cfg Config }
+type server struct {
+	cfg         Config
+	lastRevoked atomic.Value // the form of the last release, as a string
+}
 
 func (s *server) handleHealth(w http.ResponseWriter, _ *http.Request) { w.Write([]byte("ok\n")) }
 

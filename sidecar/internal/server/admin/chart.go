@@ -30,8 +30,13 @@ func renderChart(values []float64) template.HTML {
 		status.HistorySize, chartHeight, lines))
 }
 
-// renderBar draws a meter for a fraction between 0 and 1.
-func renderBar(fraction float64) template.HTML {
-	return template.HTML(fmt.Sprintf(`<svg viewBox="0 0 100 4" preserveAspectRatio="none"><rect class="track" width="100" height="4" rx="1"/>`+
-		`<rect width="%.1f" height="4" rx="1"/></svg>`, 100*min(1, max(0, fraction))))
+// renderBar draws a meter for a part of a total, with the percentage as its label.
+func renderBar(part, total int64) template.HTML {
+	percent := 100 * min(1, max(0, float64(part)/float64(max(1, total))))
+	label := fmt.Sprintf("%.0f %%", percent)
+	if part > 0 && percent < 1 {
+		label = "&lt; 1 %"
+	}
+	return template.HTML(fmt.Sprintf(`<div><svg viewBox="0 0 100 4" preserveAspectRatio="none" aria-hidden="true">`+
+		`<rect class="track" width="100" height="4" rx="1"/><rect width="%.1f" height="4" rx="1"/></svg><small>%s</small></div>`, percent, label))
 }

@@ -34,7 +34,7 @@ var templates = template.Must(template.New("").Funcs(template.FuncMap{
 	"cells":    workerCells,
 	"grant":    grantQuery,
 	"chart":    renderChart,
-	"bar":      func(part, total int64) template.HTML { return renderBar(float64(part) / float64(max(1, total))) },
+	"bar":      renderBar,
 }).ParseFS(web, "web/status.html"))
 
 // statusPage is the data for the status template.
@@ -195,7 +195,9 @@ func (s *server) confirmRelease(w http.ResponseWriter, r *http.Request) {
 // handleRelease revokes only the grant that the operator confirmed, never a later one.
 func (s *server) handleRelease(w http.ResponseWriter, r *http.Request) {
 	l, _, err := s.findGrant(r.Context(), r)
+	grant := r.PostForm.Encode()
 	if err == nil && l != nil {
+		s.lastRevoked.Store(grant) // first, because the request of a second click may overlap with this one
 		err = s.revokeGrant(r, l)
 	}
 	if err != nil {
@@ -203,7 +205,7 @@ func (s *server) handleRelease(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	notice := noticeNotHeld
-	if l != nil {
+	if l != nil || s.lastRevoked.Load() == grant {
 		notice = noticeReleased
 	}
 	redirectWithNotice(w, r, notice)

@@ -172,6 +172,10 @@ func TestRelease_RevokesOnlyConfirmedGrant(t *testing.T) {
 			t.Errorf("still held: %+v", held)
 		}
 		f.lock(session, "abcdefSECRET", "second")
+		if w := f.postForm("/release", query); !strings.Contains(w.Header().Get("Set-Cookie"), "Released+the+lock") {
+			t.Errorf("second click: %d %v", w.Code, w.Header())
+		}
+		query.Set("fencing_token", "1")
 		if w := f.postForm("/release", query); !strings.Contains(w.Header().Get("Set-Cookie"), "already") {
 			t.Errorf("stale release: %d %v", w.Code, w.Header())
 		}

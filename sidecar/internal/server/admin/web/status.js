@@ -43,23 +43,32 @@ function patch(node, fresh) {
   });
 }
 
+// Returns the page, or the reason why there is none.
 async function fetchPage() {
-  const response = await fetch('/?refresh', { signal: AbortSignal.timeout(10000) });
-  if (!response.ok) {
-    throw new Error(`status ${response.status}`);
+  try {
+    const response = await fetch('/?refresh', { signal: AbortSignal.timeout(10000) });
+    if (response.status === 401) return 'The daemon now requires a token, or another one. Reload this page to enter it.';
+    if (!response.ok) return `The request failed with status ${response.status}.`;
+    return new DOMParser().parseFromString(await response.text(), 'text/html');
+  } catch {
+    return 'The daemon is not responding. Run "systemctl status coatcheck" on its host.';
   }
-  return new DOMParser().parseFromString(await response.text(), 'text/html');
 }
 
 async function update() {
-  const page = await fetchPage().catch(() => null);
+  const page = await fetchPage();
   if (paused) return;
-  if (page === null) {
-    explainStaleness('problems', 'The daemon is not responding. Run "systemctl status coatcheck" on its host.');
+  if (typeof page === 'string') {
+    explainStaleness('problems', page);
     return;
   }
-  for (const section of document.querySelectorAll('[data-live]')) {
-    patch(section, page.getElementById(section.id) ?? section);
+  for (const part of document.querySelectorAll('[data-live]')) {
+    const fresh = page.getElementById(part.id);
+    if (fresh === null) { // another release has another layout
+      location.reload();
+      return;
+    }
+    patch(part, fresh);
   }
   updatedAt = new Date();
   explainStaleness('', '');

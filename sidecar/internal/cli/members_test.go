@@ -132,7 +132,8 @@ func TestMembers(t *testing.T) {
 	node := startSingleNode(t)
 	node.awaitOutput(t, `(?m)^web1 +zone1 +127\S+:7947 +member +yes .* 32 +32 +0 +test$`, "members")
 	node.expect(t, exitOK, `(?s)^NAME +ZONE .*\ncluster shop \([-0-9a-f]{36}\): 1 replicas, 0 agents\n`+
-		`32 groups: 0 leaderless, 0 under-replicated, 0 rebalancing\nserver web1: ready\n$`, "members")
+		`32 groups: 0 leaderless, 0 under-replicated, 0 rebalancing\n`+
+		`there is no redundancy; that takes three servers and three replicas\nserver web1: ready\n$`, "members")
 	node.expect(t, exitOK, `"id":"shop".*"leader_groups":32`, "members", "--json")
 	node.expect(t, exitOK, `(?s)shop: 0 of 32 groups leaderless; server web1: ready\n.*local replicas`, "status")
 }

@@ -474,6 +474,9 @@ static bool coat_are_variables_unchanged(const coat_session *session)
 		zend_string_equals(PS(session_vars), session->data)) {
 		return false;
 	}
+	if (!Z_ISREF(PS(http_session_vars)) || Z_TYPE_P(Z_REFVAL(PS(http_session_vars))) != IS_ARRAY) {
+		return false; /* the script has replaced $_SESSION, which the serializers do not check */
+	}
 	encoded = PS(serializer)->encode();
 	if (!encoded) {
 		return ZSTR_LEN(PS(session_vars)) == 0;

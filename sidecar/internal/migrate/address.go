@@ -21,14 +21,19 @@ import (
 )
 
 var (
-	hostAndPort    = regexp.MustCompile(`^([\w.-]+|\[[\da-fA-F:.]+\]):\d+($|[?/,])`)
-	severalServers = regexp.MustCompile(`,\s*(\w+://|[\w.-]+:\d+($|[?,]))`)
+	hostAndPort = regexp.MustCompile(`^([\w.-]+|\[[\da-fA-F:.]+\]):\d+($|[?/,\s])`)
+	// severalServers matches a second address. phpredis separates them by commas or white space.
+	severalServers = regexp.MustCompile(`[,\s](\w+://|/|[\w.-]+\?|([\w.-]+|\[[\da-fA-F:.]+\]):\d+($|[?/,\s]))`)
 )
 
 // AddScheme turns the addresses that phpredis accepts without a scheme, HOST:PORT and /SOCKET, into URLs.
-// It returns a directory or a URL unchanged.
+// It returns a directory unchanged and, like phpredis, ignores white space around anything else.
 func AddScheme(address string) string {
-	if info, err := os.Stat(address); strings.Contains(address, "://") || (err == nil && info.IsDir()) {
+	if info, err := os.Stat(address); err == nil && info.IsDir() {
+		return address
+	}
+	address = strings.TrimSpace(address)
+	if strings.Contains(address, "://") {
 		return address
 	}
 	if hostAndPort.MatchString(address) {

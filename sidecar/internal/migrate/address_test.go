@@ -85,7 +85,23 @@ func TestAddScheme_RecognizesServers(t *testing.T) {
 			t.Errorf("AddScheme(%q) = %q, want %q", address, got, want+address)
 		}
 	}
-	if _, err := Open(AddScheme("a:11211,b:11211"), PHP{Format: Native}); err == nil || !strings.Contains(err.Error(), "several servers") {
-		t.Errorf("a list of servers: %v", err)
+	if got := AddScheme(" tcp://redis?prefix=a\n"); got != "tcp://redis?prefix=a" {
+		t.Errorf("AddScheme kept the white space around a URL: %q", got)
 	}
+}
+
+func TestOpen_RejectsListOfServers(t *testing.T) {
+	for _, list := range []string{
+		"a:11211,b:11211", "a:6379 b:6379", "unix://one?timeout=9 unix://two?timeout=9", "tcp://a?weight=1,\ttcp://b",
+		"/one.sock?timeout=9 /two.sock", "tcp://a?weight=1 b:6379 c:6379", "tcp://a?weight=1,[::1]:6379", "tcp://a?weight=1 b?weight=2",
+	} {
+		if _, err := Open(AddScheme(list), PHP{Format: Native}); err == nil || !strings.Contains(err.Error(), "several servers") {
+			t.Errorf("Open(%q): %v, want an error about several servers", list, err)
+		}
+	}
+	store, err := Open("tcp://127.0.0.1?prefix=My Shop, Inc:", PHP{Format: Native})
+	if err != nil {
+		t.Fatalf("a prefix with separators: %v", err)
+	}
+	store.Close()
 }

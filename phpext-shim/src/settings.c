@@ -74,10 +74,24 @@ static bool coat_parse_socket(const char *text, size_t length, char *socket)
 	return length > 0 && text[0] == '/' && coat_copy_text(text, length, socket, COAT_SOCKET_MAX + 1);
 }
 
+/* PHP's INI parser passes a trailing "# note" on as a part of the value. */
+static bool coat_has_comment(const char *text, size_t length)
+{
+	for (size_t i = 0; i < length; i++) {
+		if (text[i] == '#' && (i == 0 || text[i - 1] == ' ' || text[i - 1] == '\t')) {
+			return true;
+		}
+	}
+	return false;
+}
+
 const char *coat_setting_set(coat_settings *settings, const char *name, const char *value, size_t length)
 {
 	if (strcmp(name, "socket") == 0) {
 		return coat_parse_socket(value, length, settings->socket) ? NULL : COAT_VALID_SOCKETS;
+	}
+	if ((strcmp(name, "merge_keys") == 0 || strcmp(name, "label_key") == 0) && coat_has_comment(value, length)) {
+		return "only keys: \"#\" starts no comment, so use \";\", or \"\\#\" in a key";
 	}
 	if (strcmp(name, "merge_keys") == 0) {
 		return coat_copy_text(value, length, settings->merge_keys, sizeof(settings->merge_keys))
@@ -208,8 +222,8 @@ static bool coat_apply_save_path(coat_settings *settings, const char *save_path,
 		/* The options of a Redis address can contain its password. */
 		snprintf(error, size,
 			"\"%.*s\" is neither a directory nor a socket; use an absolute path or unix:///path?option=value. "
-			"If it is left over from Redis or memcached, remove the setting, and give each site its own "
-			"coatcheck.prefix",
+			"If it is left over from Redis or memcached, replace it with a directory that only this site uses, "
+			"which need not exist",
 			(int)MIN(strcspn(path, "?"), 100), path);
 		return false;
 	}

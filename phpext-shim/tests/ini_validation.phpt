@@ -11,6 +11,8 @@ foreach ([
     'socket' => ['relative.sock', '/' . str_repeat('x', 107), 'unix:///run/other.sock'],
     'prefix' => [str_repeat('p', 256), 'shop'],
     'session_locking' => ['0', 'enabled', 'On', 'maybe'],
+    'label_key' => ['user_id # note', "user_id\t#note", '# note', 'user#id', 'user \#1'],
+    'merge_keys' => ['seen, views # note', 'seen, views'],
 ] as $name => $values) {
     foreach ($values as $value) {
         echo ini_set("coatcheck.$name", $value) === false ? 'rejected ' : 'set ';
@@ -28,6 +30,8 @@ rejected set lock_failure = readonly
 rejected rejected set socket = unix:///run/other.sock
 rejected set prefix = shop
 set rejected set rejected session_locking = On
+rejected rejected rejected set set label_key = user \#1
+rejected set merge_keys = seen, views
 NULL
 array(0) {
 }

@@ -82,7 +82,7 @@ Warning: session_start(): coatcheck: session.save_path: option prefix has an inv
 Warning: session_start(): Failed to initialize storage module: coatcheck (path: %s) in %s on line %d
 bool(false)
 
-Warning: session_start(): coatcheck: session.save_path: "relative/path" is neither a directory nor a socket; use an absolute path or unix:///path?option=value. If it is left over from Redis or memcached, remove the setting, and give each site its own coatcheck.prefix in %s on line %d
+Warning: session_start(): coatcheck: session.save_path: "relative/path" is neither a directory nor a socket; use an absolute path or unix:///path?option=value. If it is left over from Redis or memcached, replace it with a directory that only this site uses, which need not exist in %s on line %d
 
 Warning: session_start(): Failed to initialize storage module: coatcheck (path: relative/path) in %s on line %d
 bool(false)

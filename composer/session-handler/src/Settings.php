@@ -51,6 +51,13 @@ final class Settings
         if (!str_starts_with($this->socket, '/') && !IniSettings::isInvalidSocket($this->socket)) {
             throw SessionOptions::createInvalidValueError('socket', $options['socket'], 'the absolute path of a Unix socket');
         }
+        foreach (['merge_keys', 'label_key'] as $name) {
+            // PHP's INI parser passes a trailing "# note" on as a part of the value.
+            if (is_string($options[$name]) && preg_match('/(^|[ \t])#/', $options[$name]) === 1) {
+                $expected = 'only keys: "#" starts no comment, so use ";", or "\#" in a key';
+                throw SessionOptions::createInvalidValueError($name, $options[$name], $expected);
+            }
+        }
         $this->session = new SessionOptions([
             'prefix' => $options['prefix'],
             'locking' => isset($options['session_locking'])
@@ -89,7 +96,7 @@ final class Settings
         if (stripos($savePath, 'unix:') !== 0) {
             $directory = SavePath::resolveDirectory($savePath) ?? throw new InvalidArgumentException(sprintf(
                 '"%.100s" is neither a directory nor a socket; use an absolute path or unix:///path?option=value. '
-                    . 'If it is left over from Redis or memcached, remove the setting, and give each site its own coatcheck.prefix',
+                    . 'If it is left over from Redis or memcached, replace it with a directory that only this site uses, which need not exist',
                 explode('?', $savePath)[0], // the options of a Redis address can contain its password
             ));
             return new self($options, $directory, $stage);

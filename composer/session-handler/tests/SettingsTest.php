@@ -36,6 +36,19 @@ final class SettingsTest extends TestCase
         );
     }
 
+    public function testRejectsCommentInKeyPath(): void
+    {
+        self::assertSame('user \#1', (new Settings(['label_key' => 'user \#1']))->session->labelKey);
+        $this->expectExceptionMessage('"#" starts no comment');
+        new Settings(['label_key' => 'user_id # note']);
+    }
+
+    public function testRecommendsDirectoryInPlaceOfRedisAddress(): void
+    {
+        $this->expectExceptionMessage('a directory that only this site uses');
+        Settings::withSavePath([], 'tcp://redis:6379');
+    }
+
     public function testInvalidIniSocketFailsFirstUseButNoTrial(): void
     {
         $code = <<<'PHP'

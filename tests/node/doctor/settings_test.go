@@ -68,6 +68,7 @@ func TestPool_InvalidSettingsAreNotSilent(t *testing.T) {
 		"empty socket":    {[]string{"php_value[coatcheck.socket]="}, `failed rejected 30 coatcheck.socket = "" is invalid`, "socket"},
 		"prefix":          {[]string{invalidPrefix + strings.Repeat("p", 256)}, "failed rejected 30", "prefix"},
 		"lock_wait":       {[]string{"php_value[coatcheck.lock_wait]=5s"}, "started rejected 30", "lock_wait"},
+		"label_key":       {[]string{"php_value[coatcheck.label_key] = user_id # note"}, "started rejected 30", "label_key"},
 		"socket in trial": {append([]string{invalidSocket}, trial...), "started rejected 30", "socket"},
 		"prefix in trial": {append([]string{invalidPrefix + strings.Repeat("p", 256)}, trial...), "started rejected 30", "prefix"},
 	} {

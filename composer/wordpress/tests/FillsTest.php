@@ -19,7 +19,8 @@ final class FillsTest extends CacheTestCase
     protected function setUp(): void
     {
         parent::setUp();
-        $this->startRequest()->add(1, 'makes the tenant log its invalidations', 'sites');
+        // A server logs invalidations from its first fill on.
+        $this->startRequest()->add_multiple(array_fill(1, 64, 'row'), 'sites');
     }
 
     /** @return array<string, array{string, string, int|string, int, bool, bool}> */

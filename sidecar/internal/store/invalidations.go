@@ -12,8 +12,8 @@ import (
 //
 // Each shard logs its recent invalidations, once the tenant has sent a fill. The log is neither
 // journaled nor replicated, so a fill is also refused if it predates the shard's current leader or
-// process, or an invalidation that was not logged. One that the log has dropped refuses nothing, or a
-// busy store would never cache a slow computation.
+// process, or another client's invalidation that was not logged. One that the log has dropped refuses
+// nothing, or a busy store would never cache a slow computation.
 
 const (
 	// maxInvalidations bounds a tenant's logs to 3 MiB. They cover 13 s at 10,000 writes a second.
@@ -65,10 +65,32 @@ func (e invalidation) affects(c *command.Set, keyHash, bucketHash uint64) bool {
 
 // invalidationLog holds a shard's latest invalidations, in the order of their times.
 type invalidationLog struct {
-	ring   []invalidation // its capacity is charged to the tenant
-	oldest int            // an index into ring; 0 unless that is full
-	// unloggedUntil is the time of the last invalidation before the tenant's first fill.
-	unloggedUntil int64
+	ring     []invalidation // its capacity is charged to the tenant
+	oldest   int            // an index into ring; 0 unless that is full
+	unlogged unloggedInvalidations
+}
+
+// unloggedInvalidations summarizes those before the store's first fill of the tenant, whatever their keys.
+type unloggedInvalidations struct {
+	lastAt        int64
+	lastByOtherAt int64 // of the last one that is not by lastWriter
+	lastWriter    uint32
+}
+
+func (u *unloggedInvalidations) add(writer uint32, at int64) {
+	if writer != u.lastWriter {
+		u.lastByOtherAt = u.lastAt
+		u.lastWriter = writer
+	}
+	u.lastAt = max(u.lastAt, at)
+}
+
+// lastNotBy returns the time of the last invalidation that may be another client's.
+func (u *unloggedInvalidations) lastNotBy(writer uint32) int64 {
+	if writer != 0 && writer == u.lastWriter {
+		return u.lastByOtherAt
+	}
+	return u.lastAt
 }
 
 // latest returns the nth most recent entry, from 0.
@@ -79,7 +101,7 @@ func (l *invalidationLog) latest(n int) *invalidation {
 // logKeyInvalidation costs a tenant that does not fill neither a hash nor memory.
 func (sh *shard) logKeyInvalidation(c *command.Header) {
 	if !sh.tenant.hasFilled.Load() {
-		sh.invalidations.unloggedUntil = c.Now
+		sh.invalidations.unlogged.add(c.Writer, c.Now)
 		return
 	}
 	sh.logInvalidation(invalidation{kind: scopeKey, hash: command.KeyHash(c.Keyspace.Bucket, c.Key), at: c.Now, writer: c.Writer})
@@ -102,7 +124,7 @@ func (sh *shard) logFlush(c command.Command, now int64) {
 func (sh *shard) logInvalidation(e invalidation) {
 	l := &sh.invalidations
 	if !sh.tenant.hasFilled.Load() {
-		l.unloggedUntil = e.at
+		l.unlogged.add(e.writer, e.at)
 		return
 	}
 	if len(l.ring) > 0 {
@@ -168,7 +190,7 @@ func (sh *shard) isOutdated(c *command.Set) bool {
 			return e.writer == 0 || e.writer != c.Writer
 		}
 	}
-	return c.Since <= max(l.unloggedUntil, sh.store.servedSince[sh.number].Load())
+	return c.Since <= max(l.unlogged.lastNotBy(c.Writer), sh.store.servedSince[sh.number].Load())
 }
 
 // refuseFill allows for a client that is a writer after all, and has the newer value. So it removes the

@@ -82,6 +82,20 @@ func TestFill_AcceptsRefillOfLastWriter(t *testing.T) {
 	}
 }
 
+func TestFill_AcceptsRefillAsFirstFill(t *testing.T) {
+	fx := newFixture(t)
+	fx.apply(&command.Delete{Header: writtenBy(writer, "k")})
+	tooEarly := fx.now
+	fx.now++
+	fx.apply(&command.Delete{Header: writtenBy(reader, "k")})
+	if r := fx.fill("k", command.IfAbsent, tooEarly); !r.Outdated {
+		t.Errorf("a fill that predates another client's delete = %+v", r)
+	}
+	if r := fx.fill("k", command.IfAbsent, fx.now); !r.Applied {
+		t.Errorf("refill = %+v", r)
+	}
+}
+
 func TestFill_RefusedSetBlocksEarlierAddsButNoSets(t *testing.T) {
 	fx := newFillingFixture(t, Limits{})
 	early := fx.now

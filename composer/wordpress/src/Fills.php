@@ -74,7 +74,12 @@ final class Fills
         $missedAt = $this->misses[$hash] ?? null;
         unset($this->misses[$hash]);
         $group = $keyspace->group;
-        if ($mode === WriteMode::Replace || ($mode === WriteMode::Add && $ttl->isExplicit) || isset(self::TRANSIENT_GROUPS[$group])) {
+        $mayBeFill = match ($mode) {
+            WriteMode::Add => !$ttl->isExplicit,
+            WriteMode::Set => $missedAt !== null,
+            WriteMode::Replace => false,
+        };
+        if (!$mayBeFill || isset(self::TRANSIENT_GROUPS[$group])) {
             return null;
         }
         $isRow = self::isRow($keyspace, $key);

@@ -84,6 +84,11 @@ func (b *backupWriter) run(cmd *cobra.Command, path string) error {
 		return &exitError{exitUsage, errors.New("--keep must be at least 1, and --max-age must not be negative")}
 	}
 	if isSeries {
+		lock, err := lockSeries(path)
+		if err != nil {
+			return err
+		}
+		defer lock.Close()
 		path = filepath.Join(path, time.Now().UTC().Format(seriesNameLayout))
 	}
 	if err := b.write(cmd, path); err != nil {
@@ -98,26 +103,6 @@ func (b *backupWriter) run(cmd *cobra.Command, path string) error {
 	}
 	if isSeries {
 		return pruneSeries(path, b.keep)
-	}
-	return nil
-}
-
-// seriesNameLayout names the backups of --keep, which thus sort by their time.
-const seriesNameLayout = "coatcheck-20060102T150405Z.tar"
-
-// pruneSeries deletes the oldest backups beside latest, which it keeps even if the clock was set back.
-func pruneSeries(latest string, keep int) error {
-	dir := filepath.Dir(latest)
-	entries, err := os.ReadDir(dir)
-	others := slices.DeleteFunc(entries, func(e os.DirEntry) bool {
-		_, nameErr := time.Parse(seriesNameLayout, e.Name())
-		return nameErr != nil || !e.Type().IsRegular() || e.Name() == filepath.Base(latest)
-	})
-	for _, e := range others[:max(0, len(others)-(keep-1))] {
-		err = errors.Join(err, os.Remove(filepath.Join(dir, e.Name())))
-	}
-	if err != nil {
-		return fmt.Errorf("the backup is complete, but older ones were not deleted: %w", err)
 	}
 	return nil
 }

@@ -10,10 +10,17 @@ import (
 )
 
 func TestPruneSeries_DeletesOnlyItsOldestBackups(t *testing.T) {
-	const latest = "coatcheck-20200101T000000Z.tar" // the clock was set back
-	kept := []string{latest, "coatcheck-20270103T030000Z.tar", "coatcheck-before-upgrade.tar"}
+	const latest = "coatcheck-20270104T030000Z.tar"
+	kept := []string{
+		".coatcheck-20270101T030000Z.tar.swp", "coatcheck-20270103T030000Z.tar", latest,
+		"coatcheck-20990101T000000Z.tar", "coatcheck-before-upgrade.tar",
+	}
+	deleted := []string{
+		".coatcheck-20270102T120000Z.tarABCDEFGHIJKLMNOPQRSTUVWXYZ", // of a killed run
+		"coatcheck-20270101T030000Z.tar", "coatcheck-20270102T030000Z.tar",
+	}
 	dir := t.TempDir()
-	for _, name := range append([]string{"coatcheck-20270101T030000Z.tar", "coatcheck-20270102T030000Z.tar"}, kept...) {
+	for _, name := range append(deleted, kept...) {
 		check.Must(t, os.WriteFile(filepath.Join(dir, name), nil, 0o600))
 	}
 	check.Must(t, pruneSeries(filepath.Join(dir, latest), 2))

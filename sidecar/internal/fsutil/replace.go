@@ -57,6 +57,15 @@ func ReplaceIn(dir Dir, name string, write func(File) error) error {
 // maxTempPrefixLen is how much of a name its temporary name repeats. The result fits in NAME_MAX.
 const maxTempPrefixLen = 200
 
+// TargetOfTemp returns the name that a temporary file was meant to get, or "" if name is not that of one.
+func TargetOfTemp(name string) string {
+	end := len(name) - len(rand.Text())
+	if end <= 0 || name[0] != '.' {
+		return ""
+	}
+	return name[1:end]
+}
+
 func writeAndRename(dir Dir, name string, write func(File) error) error {
 	temp := "." + name[:min(len(name), maxTempPrefixLen)] + rand.Text()
 	f, err := dir.OpenFile(temp, os.O_RDWR|os.O_CREATE|os.O_EXCL, 0o600)

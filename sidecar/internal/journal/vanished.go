@@ -3,13 +3,14 @@ package journal
 import (
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"os"
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/fsutil"
 )
 
-// A file that is deleted under the daemon still accepts writes, which no restart would find. Memory has
+// A file that is deleted or emptied under the daemon still accepts writes, which no restart would find. Memory has
 // all the data, so the journal recovers as it does after a failed fsync: by a snapshot.
 
 // directoryState is what checkFiles has found.
@@ -43,7 +44,7 @@ func (j *Journal) checkFiles() directoryState {
 	if name == "" {
 		return directoryIntact
 	}
-	j.poison(fmt.Errorf("%s was deleted; writing the data in memory to a snapshot", j.dir.path(name)))
+	j.poison(fmt.Errorf("%s was deleted or emptied; writing the data in memory to a snapshot", j.dir.path(name)))
 	return directoryIncomplete
 }
 
@@ -73,13 +74,13 @@ func (j *Journal) findMissingData() string {
 	active := j.seg
 	j.mu.Unlock()
 	snapshot := j.compactor.snapshotNumber
-	if name := fileName(snapshotPrefix, snapshot); snapshot > 0 && j.dir.lacks(name) {
+	if name := fileName(snapshotPrefix, snapshot); snapshot > 0 && j.dir.lacksHeader(name) {
 		return name
 	}
 	// Until a segment is active, replay may have left out the ones before it.
 	for number := max(1, snapshot); active.isCreated() && number <= active.number; number++ {
 		name := fileName(segmentPrefix, number)
-		if j.dir.lacks(name) || number == active.number && j.dir.hasLost(name, active.file) {
+		if j.dir.lacksHeader(name) || number == active.number && j.dir.hasLost(name, active.file) {
 			return name
 		}
 	}
@@ -90,6 +91,18 @@ func (j *Journal) findMissingData() string {
 func (d directory) lacks(name string) bool {
 	_, err := d.Lstat(name)
 	return errors.Is(err, fs.ErrNotExist)
+}
+
+// lacksHeader is like lacks, but also reports a file that was emptied. Later writes leave zeros at its start.
+func (d directory) lacksHeader(name string) bool {
+	f, err := d.open(name, os.O_RDONLY)
+	if err != nil {
+		return errors.Is(err, fs.ErrNotExist)
+	}
+	defer f.Close()
+	var first [1]byte
+	_, err = f.Read(first[:])
+	return errors.Is(err, io.EOF) || err == nil && first[0] == 0
 }
 
 // hasLost reports whether an open file certainly no longer has its name.

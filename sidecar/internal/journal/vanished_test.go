@@ -50,3 +50,35 @@ func TestTick_RejectsWritesWhileDirectoryIsGone(t *testing.T) {
 	crash(j)
 	assertRecovered(t, cfg, "before", "1", "after", "2")
 }
+
+func TestTick_RecoversFromEmptiedFiles(t *testing.T) {
+	for name, test := range map[string]struct {
+		pattern     string
+		laterWrites int // before the journal looks at its files
+	}{
+		"segment":                {pattern: segmentPrefix + "*"},
+		"segment that has grown": {pattern: segmentPrefix + "*", laterWrites: 1},
+		"snapshot":               {pattern: snapshotPrefix + "*"},
+		"every file":             {pattern: "*"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			cfg := Config{Dir: t.TempDir(), PersistValues: true, PersistedClock: bootClock("first")}
+			s, j := mustOpen(t, cfg)
+			set(t, s, j, "in snapshot", "1")
+			check.Must(t, j.Snapshot())
+			set(t, s, j, "in segment", "2")
+			paths, err := filepath.Glob(filepath.Join(cfg.Dir, test.pattern))
+			check.Must(t, err)
+			for _, path := range paths {
+				check.Must(t, os.Truncate(path, 0))
+			}
+			for range test.laterWrites {
+				set(t, s, j, "in segment", "2")
+			}
+			tick(j)
+			set(t, s, j, "later", "3")
+			crash(j)
+			assertRecovered(t, cfg, "in snapshot", "1", "in segment", "2", "later", "3")
+		})
+	}
+}

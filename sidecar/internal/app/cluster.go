@@ -136,6 +136,7 @@ func (b *backend) prepareServer(dir string) (*replica.Config, error) {
 		Probation: b.cfg.Cluster.Probation, MaxEntryBytes: maxEntryBytes(b.cfg),
 		Store: b.store, Disk: clusterDisk{b}, Clock: b.clock.Now, Random: rand.NewChaCha8(seed),
 		FsyncLatency: func() time.Duration { return b.journal.FsyncLatency() },
+		Exit:         func() { os.Exit(1) },
 		Log:          b.log, Metrics: b.registry,
 	}, nil
 }

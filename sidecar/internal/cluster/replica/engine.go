@@ -76,6 +76,8 @@ type Config struct {
 	// OnLeadership is called when this server becomes the active leader of a group. It must not
 	// block, and may call no method of the Engine other than LocalState.
 	OnLeadership func()
+	// Exit ends the process as a crash would, so that the store is not saved.
+	Exit func()
 	// FsyncLatency optionally returns how long Disk takes to sync, for Status. It must not block.
 	FsyncLatency func() time.Duration
 

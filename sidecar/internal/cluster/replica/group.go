@@ -58,7 +58,8 @@ type replica struct {
 	termEndedTick   int   // see endTerm
 	mayVoteAtTick   int   // until then, a leader's lease may rely on this replica
 
-	failures int // since the group last had an active leader
+	failures    int  // since the group last had an active leader
+	hasPanicked bool // the store has diverged in a panic
 
 	// For electionCause.
 	isFounder       bool                        // it has created the group, and has not been elected yet
@@ -269,6 +270,7 @@ func (g *group) tick() {
 		g.fail(g.raft.Campaign())
 	}
 	g.tickIncomingSnapshot()
+	g.exitIfPanicsLeftNoStore()
 	// Maintenance is staggered across groups, but runs on every tick after a change, when follow-up
 	// work is likely.
 	maintenanceDue := e.ticks%maintenanceTicks == g.index%maintenanceTicks ||

@@ -26,6 +26,17 @@ func (g *group) failAfterPanic(mutates bool, failure error) {
 	g.pending.isTorn.Store(false)
 	if mutates || hasUnproposedWrites {
 		g.markDiverged("a command has panicked")
+		g.hasPanicked = true
 	}
 	g.fail(failure)
+}
+
+// exitIfPanicsLeftNoStore ends the process if no intact store can replace this one. A restart rebuilds it
+// from the journal, which has nothing of the failed command.
+func (g *group) exitIfPanicsLeftNoStore() {
+	g.hasPanicked = g.hasPanicked && g.isDiverged()
+	if g.hasPanicked && g.lacksSuccessor() {
+		g.engine.cfg.Log.Error("no replica is intact after a panic; exiting to replay the journal", "group", g.index)
+		g.engine.cfg.Exit()
+	}
 }

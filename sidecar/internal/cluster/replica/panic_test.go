@@ -66,3 +66,23 @@ func TestPanic_InCommandFailsOnlyItsReplica(t *testing.T) {
 		})
 	}
 }
+
+func TestPanic_InEveryReplicaNeedsNoOperator(t *testing.T) {
+	const group = 5
+	key := keysInGroup(group, 1)[0]
+	sim := newBalancedSimulation(t, 1)
+	sender := sim.addAgent()
+	sim.advance(3000)
+	sim.mustExecute(sender, setnx(key, 1))
+	leader, _ := sim.leaderOf(group)
+	for _, node := range sim.nodes {
+		e := node.engine
+		e.post(func() { e.groups[group].failAfterPanic(true, errors.New("injected by test")) })
+	}
+	sim.advanceUntil("the leader has diverged", func() bool { return leader.engine.groups[group].isDiverged() })
+	sim.awaitConvergence()
+	if r := sim.mustExecute(sender, setnx(key, 2)); r.Applied {
+		t.Error("an acknowledged write was lost")
+	}
+	sim.assertReplicasEqual()
+}

@@ -263,6 +263,12 @@ func (node *simNode) startEngine() {
 			node.after(0, sim.checkServers)
 			node.after(0, node.broadcastView)
 		},
+		Exit: func() {
+			node.after(0, func() {
+				node.kill()
+				node.start()
+			})
+		},
 		Log: slog.New(slog.NewTextHandler(simLog{node}, nil)),
 	})
 	for _, record := range node.disk.records {

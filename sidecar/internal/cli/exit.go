@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -127,6 +128,12 @@ func wrapCallError(err error) error {
 		err = fmt.Errorf("%w (--timeout)", err)
 	}
 	return &exitError{exitUnknown, fmt.Errorf("%w; the operation may or may not have been executed", err)}
+}
+
+// hasReason reports whether the daemon has responded with an error for this reason.
+func hasReason(err error, reason string) bool {
+	e, responded := errors.AsType[*wire.Error](err)
+	return responded && slices.ContainsFunc(e.Details, func(d wire.Pair) bool { return d.Key == "reason" && d.Value == reason })
 }
 
 // exitCodeFor returns the exit code for an error that the daemon reported.

@@ -2,6 +2,7 @@ package cli
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -198,14 +199,15 @@ func (k *kvOptions) deleteKeys(ctx context.Context, keys []string) (removed int6
 			}
 			batch = append(batch, []byte(key))
 		}
-		count, err := k.call(ctx, c, "kv.del", wire.Pairs{pair("keys", batch), pair("bucket", k.bucket)})
-		if err != nil {
-			return removed, err
+		count, batchErr := k.call(ctx, c, "kv.del", wire.Pairs{pair("keys", batch), pair("bucket", k.bucket)})
+		if batchErr != nil && !hasReason(batchErr, wire.ReasonNotPersisted) { // a full disk must not spare the other keys
+			return removed, batchErr
 		}
+		err = cmp.Or(err, batchErr)
 		removed += toInt64(count)
 		keys = keys[len(batch):]
 	}
-	return removed, nil
+	return removed, err
 }
 
 func (k *kvOptions) newDelIfEq() *cobra.Command {

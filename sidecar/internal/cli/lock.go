@@ -6,7 +6,6 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
-	"slices"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -85,10 +84,7 @@ func (l *boundLock) acquire(ctx context.Context, wait time.Duration) error {
 
 // isRestarting reports whether err indicates that the daemon is starting or shutting down.
 func isRestarting(err error) bool {
-	e, responded := errors.AsType[*wire.Error](err)
-	return responded && slices.ContainsFunc(e.Details, func(d wire.Pair) bool {
-		return d.Key == "reason" && (d.Value == wire.ReasonStarting || d.Value == wire.ReasonStopping)
-	})
+	return hasReason(err, wire.ReasonStarting) || hasReason(err, wire.ReasonStopping)
 }
 
 // dial connects as the lock's holder.

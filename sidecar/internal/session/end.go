@@ -2,6 +2,7 @@ package session
 
 import (
 	"cmp"
+	"errors"
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 )
@@ -33,11 +34,12 @@ func End(execute ExecuteFunc, cmd *command.EndSessions) (ended int64, err error)
 	for shard := range command.Shards {
 		cmd.ShardFilter = new(command.OneShard(shard))
 		command.ResetResponse(cmd) // a failed command may not overwrite the previous count
-		_, err := execute(cmd)
+		_, shardErr := execute(cmd)
 		ended += cmd.Response.Count
-		if err != nil {
-			return ended, err
+		if shardErr != nil && !errors.Is(shardErr, command.ErrNotDurable) { // a full disk must not spare the other shards
+			return ended, shardErr
 		}
+		err = cmp.Or(err, shardErr)
 	}
-	return ended, nil
+	return ended, err
 }

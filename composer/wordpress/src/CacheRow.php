@@ -5,7 +5,7 @@ declare(strict_types=1);
 namespace Coatcheck\WordPress;
 
 /**
- * The value of the option that names a database's cache: "MARK NAME TABLE@TIME... STORE@0".
+ * The value of the option that names a database's cache: "MARK NAME TABLE@TIME... STORE@1".
  *
  * Every token has TOKEN_BYTES hexadecimal digits, so that one SQL statement can replace the mark
  * and compare the name. The drop-in relies on the mark being first. The store looks like a table
@@ -20,6 +20,9 @@ final class CacheRow
 
     /** The name of the cache whose buckets follow from the settings alone, as all did in 0.1.0. */
     public const ORIGINAL_NAME = '0000000000000000';
+
+    /** Tells the store's entry from those of the tables. */
+    public const STORE_TIME = 1;
 
     /** Starts the mark of a request that has found the cache in another store. */
     private const OTHER_STORE_MARK = 'ffffffff';
@@ -49,8 +52,8 @@ final class CacheRow
         }
         preg_match_all('/(\w+)@(\d+)/', $fields[3], $entries);
         $times = array_combine($entries[1], array_map('intval', $entries[2]));
-        $store = array_search(0, $times, true);
-        return new self($fields[1], $fields[2], $store === false ? null : (string) $store, array_filter($times));
+        $store = array_search(self::STORE_TIME, $times, true);
+        return new self($fields[1], $fields[2], $store === false ? null : (string) $store, array_diff($times, [self::STORE_TIME]));
     }
 
     public static function createToken(): string
@@ -102,6 +105,6 @@ final class CacheRow
         foreach ($this->tables as $table => $time) {
             $text .= " $table@$time";
         }
-        return $this->store === null ? $text : "$text $this->store@0";
+        return $this->store === null ? $text : "$text $this->store@" . self::STORE_TIME;
     }
 }

@@ -151,7 +151,13 @@ final class CacheSelector
         // A command may not have the site's socket, so only a page names its store.
         $store = Process::isCli() ? $row?->store : $store ?? $this->createStore();
         $row = $this->updateRow($options, $state, $store, $holder, $lastName);
-        $this->flushIfMarked($options, $row);
+        if ($row->mark !== CacheRow::UNMARKED) {
+            $this->flushOnce($row);
+            // Until a page has named the site's store, that may be another one, which must see the mark too. A new name is empty in all.
+            if ($row->store !== null || $row->name === self::deriveName($state)) {
+                $options->clearMark($row->mark);
+            }
+        }
         return new CacheIdentity($row->name, $store);
     }
 
@@ -231,16 +237,21 @@ final class CacheSelector
         }
         $this->requireTurn($state);
         $isUpgrade = $state->text === null && $name === null && $this->records->claim('original', $state->table) === $state->table;
-        // A new name is not random, or each request that fails to write the row would leave another holder.
         $row = $isUpgrade
             ? new CacheRow(CacheRow::UNMARKED, CacheRow::ORIGINAL_NAME, $store)
-            : new CacheRow(CacheRow::createToken(), $name ?? CacheRow::hashToken($state->table, $state->textAfterMark()), $store);
+            : new CacheRow(CacheRow::createToken(), $name ?? self::deriveName($state), $store);
         $row = $row->withTable($state->table, $state->row);
         // The holder comes first, or a request that reads the new row would find the previous one.
         $this->records->write("holder:$state->server:$row->name", $state->table, self::NAME_SECONDS);
         $options->swapRow($state, $row);
         $this->records->write("server:$state->server", $row->name, self::NAME_SECONDS);
         return $row;
+    }
+
+    /** A new name is not random, or each request that fails to write the row would leave another holder. */
+    private static function deriveName(TableState $state): string
+    {
+        return CacheRow::hashToken($state->table, $state->textAfterMark());
     }
 
     private function claimTurn(TableState $state): bool
@@ -267,11 +278,8 @@ final class CacheSelector
     }
 
     /** Flushes in place, because running requests would keep writing under a previous name. */
-    private function flushIfMarked(OptionsTable $options, CacheRow $row): void
+    private function flushOnce(CacheRow $row): void
     {
-        if ($row->mark === CacheRow::UNMARKED) {
-            return;
-        }
         $slot = "flushed:$row->name:" . substr($row->mark, -2);
         if ($this->records->read($slot)[0] !== $row->mark) {
             $this->records->flushBuckets($this->settings->bucketPrefixOf($row->name));
@@ -279,9 +287,6 @@ final class CacheSelector
         }
         if ($row->isMarkedByOtherStore() && $this->records->read('other-store')[0] === null) {
             $this->records->write('other-store', '1', self::OTHER_STORE_SECONDS);
-        }
-        if ($row->store !== null) { // otherwise, the site's store may be another one, which must see the mark too
-            $options->clearMark($row->mark);
         }
     }
 }

@@ -115,7 +115,7 @@ final class OptionsTable
     {
         $this->replaceMark(
             $mark,
-            $updated?->store === null ? '' : ' AND (' . self::NAME . " <> '$updated->name' OR option_value NOT LIKE '% $updated->store@0%')",
+            $updated?->store === null ? '' : ' AND (' . self::NAME . " <> '$updated->name' OR option_value NOT LIKE '% $updated->store@%')",
         );
     }
 

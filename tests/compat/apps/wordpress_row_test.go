@@ -57,8 +57,8 @@ func (s wordpressFixture) checkUpgrade(t *testing.T) {
 	site.changePassword(old)
 }
 
-// countTables returns the number of tables that a row lists. The store's entry has the time 0.
-func countTables(row string) int { return strings.Count(row, "@") - strings.Count(row, "@0") }
+// countTables returns the number of tables that a row lists. The store's entry is last, and has the time 1.
+func countTables(row string) int { return strings.Count(strings.TrimSuffix(row, "@1"), "@") }
 
 // replacePlugin installs the packages of a checkout, and restarts php-fpm to empty its opcode cache.
 func (w *wordpress) replacePlugin(root string) {

@@ -220,7 +220,7 @@ func (s wordpressFixture) checkPreviousRelease(t *testing.T) {
 	site.changePassword(old)
 	upgraded.mustRunWP("user", "update", "1", "--user_pass=command")
 	site.expectPassword("command", site.password)
-	if row := old.database.readCacheRow("previous"); !strings.HasSuffix(row, "@0") || !isKept(upgraded) || !isKept(old) {
+	if row := old.database.readCacheRow("previous"); !strings.HasSuffix(row, "@1") || !isKept(upgraded) || !isKept(old) {
 		t.Errorf("the upgrade has lost the transient, or the row %q names no store", row)
 	}
 
@@ -248,7 +248,7 @@ func (s wordpressFixture) checkReadOnlyDatabase(t *testing.T) {
 	w := s.startSiteWith(t, name, siteConfig{workers: 2})
 	w.getPage("/?probe=activate&name=coatcheck/coatcheck.php")
 	w.database.query(name, "INSERT INTO wp_options (option_name, option_value, autoload) VALUES ('coatcheck_cache', "+
-		"CONCAT(REPEAT('0', 16), ' ', REPEAT('a', 16), ' ', REPEAT('b', 16), '@1'), 'no');"+
+		"CONCAT(REPEAT('0', 16), ' ', REPEAT('a', 16), ' ', REPEAT('b', 16), '@0'), 'no');"+
 		"CREATE TRIGGER refuse BEFORE UPDATE ON wp_options FOR EACH ROW SIGNAL SQLSTATE '45000' SET MESSAGE_TEXT = 'read-only'")
 	w.copyDropIn(pluginDropIn)
 	const countRecords = `$settings = Coatcheck\WordPress\Settings::fromEnvironment();

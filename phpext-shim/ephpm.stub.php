@@ -9,6 +9,9 @@
  * @generate-legacy-arginfo 80100
  */
 
+/** Reports whether the daemon responds, without a warning. */
+function ephpm_kv_attached(): bool {}
+
 function ephpm_kv_get(string $key): ?string {}
 
 function ephpm_kv_set(string $key, string $value, int $ttl = 0): bool {}
@@ -81,7 +84,7 @@ function ephpm_kv_hkeys(string $key): array|false {}
 /** @phpstan-return list<string>|false */
 function ephpm_kv_hvals(string $key): array|false {}
 
-function ephpm_kv_hdel(string $key, array|string $field): int {}
+function ephpm_kv_hdel(string $key, array|string $fields): int {}
 
 function ephpm_kv_hexists(string $key, string $field): bool {}
 

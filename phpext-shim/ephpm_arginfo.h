@@ -1,5 +1,8 @@
 /* This is a generated file, edit the .stub.php file instead.
- * Stub hash: c83d0193cb86db27e638d306751a9dbed56e6df8 */
+ * Stub hash: 61c6c98d34a372a9adc5da18a9e778d40fa0d21c */
+
+ZEND_BEGIN_ARG_WITH_RETURN_TYPE_INFO_EX(arginfo_ephpm_kv_attached, 0, 0, _IS_BOOL, 0)
+ZEND_END_ARG_INFO()
 
 ZEND_BEGIN_ARG_WITH_RETURN_TYPE_INFO_EX(arginfo_ephpm_kv_get, 0, 1, IS_STRING, 1)
 	ZEND_ARG_TYPE_INFO(0, key, IS_STRING, 0)
@@ -44,8 +47,7 @@ ZEND_END_ARG_INFO()
 
 #define arginfo_ephpm_kv_pttl arginfo_ephpm_kv_del
 
-ZEND_BEGIN_ARG_WITH_RETURN_TYPE_INFO_EX(arginfo_ephpm_kv_flush_all, 0, 0, _IS_BOOL, 0)
-ZEND_END_ARG_INFO()
+#define arginfo_ephpm_kv_flush_all arginfo_ephpm_kv_attached
 
 ZEND_BEGIN_ARG_WITH_RETURN_TYPE_MASK_EX(arginfo_ephpm_kv_wait, 0, 3, MAY_BE_ARRAY|MAY_BE_FALSE)
 	ZEND_ARG_TYPE_INFO(0, key, IS_STRING, 0)
@@ -129,7 +131,7 @@ ZEND_END_ARG_INFO()
 
 ZEND_BEGIN_ARG_WITH_RETURN_TYPE_INFO_EX(arginfo_ephpm_kv_hdel, 0, 2, IS_LONG, 0)
 	ZEND_ARG_TYPE_INFO(0, key, IS_STRING, 0)
-	ZEND_ARG_TYPE_MASK(0, field, MAY_BE_ARRAY|MAY_BE_STRING, NULL)
+	ZEND_ARG_TYPE_MASK(0, fields, MAY_BE_ARRAY|MAY_BE_STRING, NULL)
 ZEND_END_ARG_INFO()
 
 ZEND_BEGIN_ARG_WITH_RETURN_TYPE_INFO_EX(arginfo_ephpm_kv_hexists, 0, 2, _IS_BOOL, 0)
@@ -146,6 +148,7 @@ ZEND_BEGIN_ARG_WITH_RETURN_TYPE_MASK_EX(arginfo_ephpm_kv_hincr_by, 0, 2, MAY_BE_
 ZEND_END_ARG_INFO()
 
 
+ZEND_FUNCTION(ephpm_kv_attached);
 ZEND_FUNCTION(ephpm_kv_get);
 ZEND_FUNCTION(ephpm_kv_set);
 ZEND_FUNCTION(ephpm_kv_setnx);
@@ -184,6 +187,7 @@ ZEND_FUNCTION(ephpm_kv_hincr_by);
 
 
 static const zend_function_entry ext_functions[] = {
+	ZEND_FE(ephpm_kv_attached, arginfo_ephpm_kv_attached)
 	ZEND_FE(ephpm_kv_get, arginfo_ephpm_kv_get)
 	ZEND_FE(ephpm_kv_set, arginfo_ephpm_kv_set)
 	ZEND_FE(ephpm_kv_setnx, arginfo_ephpm_kv_setnx)

@@ -58,5 +58,5 @@ true 30 false true -1
 false 0 false
 1 2 false
 10 204
-ephpm_kv_hdel(): Argument #2 ($field) must be of type array|string, stdClass given
+ephpm_kv_hdel(): Argument #2 ($fields) must be of type array|string, stdClass given
 "none" 0 null false

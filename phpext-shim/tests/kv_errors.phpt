@@ -9,8 +9,6 @@ set_value('top', (string) PHP_INT_MAX);
 foreach ([
     fn () => increment('text'),
     fn () => increment('top'),
-    fn () => ephpm_kv_wait('k', -1, 0),
-    fn () => ephpm_kv_wait('k', 0, -1),
     fn () => coatcheck_kv_get('k', 5),
     fn () => coatcheck_kv_get('k', socket: 'relative'),
     fn () => coatcheck_call('server.ping', socket: '/' . str_repeat('x', 200)),
@@ -31,8 +29,6 @@ foreach ([
 --EXPECTF--
 Coatcheck\RefusedException not_integer
 Coatcheck\RefusedException overflow
-ValueError ephpm_kv_wait(): Argument #2 ($%s) must be greater than or equal to 0
-ValueError ephpm_kv_wait(): Argument #3 ($%s) must be between 0 and 86400000
 TypeError coatcheck_kv_get(): Argument #2 ($bucket) must be of type string, int given
 ValueError coatcheck_kv_get(): Argument #3 ($socket) must be an absolute path of at most %d bytes
 ValueError coatcheck_call(): Argument #4 ($socket) must be an absolute path of at most %d bytes

@@ -87,6 +87,16 @@ static void coat_ephpm_send_or_false(coat_ephpm_request *request, zval *return_v
 	}
 }
 
+PHP_FUNCTION(ephpm_kv_attached)
+{
+	coat_ephpm_request request;
+
+	ZEND_PARSE_PARAMETERS_NONE();
+
+	coat_ephpm_begin(&request, "server.ping", NULL);
+	RETURN_BOOL(coat_batch_execute(&request.batch));
+}
+
 PHP_FUNCTION(ephpm_kv_get)
 {
 	coat_connection *conn;
@@ -150,14 +160,8 @@ PHP_FUNCTION(ephpm_kv_wait)
 		Z_PARAM_LONG(timeout_ms)
 	ZEND_PARSE_PARAMETERS_END();
 
-	if (last_version < 0) {
-		zend_argument_value_error(2, "must be greater than or equal to 0");
-		RETURN_THROWS();
-	}
-	if (timeout_ms < 0 || timeout_ms > COAT_MAX_WAIT_MS) {
-		zend_argument_value_error(3, "must be between 0 and %d", COAT_MAX_WAIT_MS);
-		RETURN_THROWS();
-	}
+	last_version = MAX(0, last_version);
+	timeout_ms = MAX(0, MIN(timeout_ms, COAT_MAX_WAIT_MS));
 	coat_ephpm_begin(&request, "kv.wait", key);
 	request.batch.wait_ms = timeout_ms;
 	coat_put_int(request.params, "version", last_version);
@@ -269,7 +273,7 @@ COAT_FORWARD(set_if_eq, "kv.set",        FALSE, KEY, ARG(STRING, "ifeq"), VALUE,
 COAT_FORWARD(append,    "kv.append",     FALSE, KEY, VALUE)
 COAT_FORWARD(strlen,    "kv.strlen",     ZERO,  KEY)
 COAT_FORWARD(type,      "kv.type",       NONE,  KEY)
-COAT_FORWARD(scan,      "kv.scan",       FALSE, NUMBER("cursor", 0), ARG(STRING_OR_NULL, "match"), NUMBER("count", 10))
+COAT_FORWARD(scan,      "kv.scan",       FALSE, ARG(CURSOR, "cursor"), ARG(STRING_OR_NULL, "match"), {"count", COAT_ARG_COUNT, 10})
 COAT_FORWARD(hget,      "kv.hget",       NULL,  KEY, FIELD)
 COAT_FORWARD(hset,      "kv.hset",       FALSE, KEY, ARG(PAIRS_OR_PAIR, "fields"))
 COAT_FORWARD(hsetnx,    "kv.hsetnx",     FALSE, KEY, FIELD, VALUE)

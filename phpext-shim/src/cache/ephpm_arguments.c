@@ -62,10 +62,15 @@ static zend_result coat_parse_number(
 		ZVAL_TRUE(value);
 		return SUCCESS;
 	}
-	if (n < 0 && param->kind != COAT_ARG_INT && param->kind != COAT_ARG_TTL) {
-		return coat_reject_value(number, param->kind == COAT_ARG_STRICT_TTL ? "be at least 0" : "be at least -1");
+	if (n < 0 && param->kind == COAT_ARG_TTL_OR_KEEP) {
+		return coat_reject_value(number, "be at least -1");
 	}
-	if (param->kind != COAT_ARG_INT) {
+	if (n < 0 && (param->kind == COAT_ARG_STRICT_TTL || param->kind == COAT_ARG_CURSOR)) {
+		return coat_reject_value(number, "be at least 0");
+	}
+	if (param->kind == COAT_ARG_COUNT) {
+		n = MAX(1, n);
+	} else if (param->kind != COAT_ARG_INT && param->kind != COAT_ARG_CURSOR) {
 		n = MAX(0, MIN(n, COAT_MAX_TTL_S)) * 1000;
 	}
 	value = coat_add_parameter(arguments, param->name);
@@ -186,6 +191,8 @@ zend_result coat_ephpm_parse(
 				result = coat_parse_string(arg, number, &params[i], arguments);
 				break;
 			case COAT_ARG_INT:
+			case COAT_ARG_CURSOR:
+			case COAT_ARG_COUNT:
 			case COAT_ARG_TTL:
 			case COAT_ARG_STRICT_TTL:
 			case COAT_ARG_TTL_OR_KEEP:

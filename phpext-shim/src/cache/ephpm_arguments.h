@@ -14,6 +14,8 @@ typedef enum {
 	COAT_ARG_STRING,
 	COAT_ARG_STRING_OR_NULL,
 	COAT_ARG_INT,
+	COAT_ARG_CURSOR,        /* an integer; a negative one is an error */
+	COAT_ARG_COUNT,         /* an integer, which is raised to 1 */
 	COAT_ARG_TTL,           /* seconds; 0 or less for none */
 	COAT_ARG_STRICT_TTL,    /* the same, but a negative one is an error */
 	COAT_ARG_TTL_OR_KEEP,   /* the same, but -1 keeps the current one */

@@ -70,8 +70,19 @@ zend_result coat_multi_key_send(const coat_multi_key_call *call, coat_batch *bat
 			return status;
 		}
 	}
-	if (coat_send_range(call, 0, count / 2, batch, err, result) == FAILURE ||
-		coat_send_range(call, count / 2, count, batch, err, &second_half) == FAILURE) {
+	if (coat_send_range(call, 0, count / 2, batch, err, result) == FAILURE) {
+		/* A value that cannot be stored must not leave the other keys stale. */
+		if (call->values && !EG(exception) && (err->kind == COAT_ERROR_TOO_LARGE || err->kind == COAT_ERROR_REFUSED)) {
+			coat_error first_error = *err;
+
+			if (coat_send_range(call, count / 2, count, batch, err, &second_half) == SUCCESS) {
+				*err = first_error;
+				err->details = (coat_cursor){0}; /* the later request has reused their buffer */
+			}
+		}
+		return FAILURE;
+	}
+	if (coat_send_range(call, count / 2, count, batch, err, &second_half) == FAILURE) {
 		convert_to_null(result);
 		return FAILURE;
 	}

@@ -16,8 +16,8 @@ typedef struct {
 	zend_long ttl_ms;          /* of a write */
 } coat_multi_key_call;
 
-/* A read sets `result` to the list of values, and a write to true. It stops at the first request that
- * fails, which `batch` and `err` then describe, and leaves `result` null. */
+/* A read sets `result` to the list of values, and a write to true. After a failure, which `batch` and
+ * `err` describe, `result` is null. A write continues past a value that is too large or refused. */
 zend_result coat_multi_key_send(const coat_multi_key_call *call, coat_batch *batch, coat_error *err, zval *result);
 
 #endif

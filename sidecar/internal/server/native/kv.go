@@ -79,6 +79,10 @@ func kvMGet(c *conn, req wire.MGetRequest, w *wire.Writer) error {
 	w.List(len(req.Keys))
 	gets := keyCommands{prototype: &c.reused.get, bucket: req.Bucket, keys: req.Keys}
 	return c.executeOnKeys(gets, func(cmd command.Command, r command.Result) error {
+		if r.Reason == command.WrongType { // as in Redis, a hash does not fail the other keys
+			wire.ValueResponse{}.Encode(w)
+			return nil
+		}
 		if err := checkResult(r); err != nil {
 			return err
 		}

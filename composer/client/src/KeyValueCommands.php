@@ -96,15 +96,19 @@ trait KeyValueCommands
                 ));
             }
         }
+        $refusal = null;
         foreach (array_chunk($values, Client::MAX_KEYS, true) as $index => $chunk) {
             try {
                 $this->setWithinFrameLimit($chunk, self::ttlParam($ttlSeconds));
             } catch (CoatcheckException $e) {
-                $hasSetOtherKeys = $index > 0 || ($e instanceof RefusedException && $e->getReason() === Reason::FULL && count($chunk) > 1);
-                throw $hasSetOtherKeys ? ExceptionFactory::markPartial($e) : $e;
+                if (!self::concernsOneValue($e)) {
+                    throw $index > 0 ? ExceptionFactory::markPartial($e) : $e;
+                }
+                $hasSetOtherKeys = count($values) > ($e instanceof RefusedException ? 1 : Client::MAX_KEYS);
+                $refusal ??= $hasSetOtherKeys ? ExceptionFactory::markPartial($e) : $e;
             }
         }
-        return true;
+        return $refusal === null ? true : throw $refusal;
     }
 
     public function setnx(string $key, string $value, ?float $ttlSeconds = null): bool
@@ -302,11 +306,19 @@ trait KeyValueCommands
         [$firstHalf, $secondHalf] = array_chunk($values, intdiv(count($values) + 1, 2), true);
         try {
             $this->setWithinFrameLimit($firstHalf, $ttl);
-        } catch (TooLargeException $e) { // one large value must not leave the other keys stale
-            $this->setWithinFrameLimit($secondHalf, $ttl);
+        } catch (CoatcheckException $e) {
+            if (self::concernsOneValue($e)) {
+                $this->setWithinFrameLimit($secondHalf, $ttl);
+            }
             throw $e;
         }
         $this->setWithinFrameLimit($secondHalf, $ttl);
+    }
+
+    /** A value that cannot be stored must not leave the other keys of a kv.mset stale. */
+    private static function concernsOneValue(CoatcheckException $e): bool
+    {
+        return $e instanceof TooLargeException || ($e instanceof RefusedException && $e->getReason() === Reason::FULL);
     }
 
     /** @return array<string, mixed> */

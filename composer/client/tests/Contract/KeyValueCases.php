@@ -4,7 +4,9 @@ declare(strict_types=1);
 
 namespace Coatcheck\Client\Tests\Contract;
 
+use Coatcheck\Client\Client;
 use Coatcheck\Client\Tests\Support\Daemon;
+use Coatcheck\Client\Tests\Support\TestEnvironment;
 use Coatcheck\Client\Tests\Support\Thrown;
 use Coatcheck\Exception as CoatcheckException;
 use Coatcheck\InvalidArgumentException;
@@ -134,6 +136,19 @@ trait KeyValueCases
             self::fail('the large value was accepted');
         } catch (TooLargeException) {
             self::assertSame('new', $this->client->get('small'));
+        }
+    }
+
+    public function testMsetSetsLaterChunksIfOneValueIsTooLarge(): void
+    {
+        TestEnvironment::skipInQuickTier();
+        $this->client->set('last', 'old');
+        $values = ['large' => str_repeat('x', 20 << 20)] + array_fill(0, Client::MAX_KEYS, '') + ['last' => 'new'];
+        try {
+            $this->client->mset($values);
+            self::fail('the large value was accepted');
+        } catch (TooLargeException) {
+            self::assertSame('new', $this->client->get('last'));
         }
     }
 

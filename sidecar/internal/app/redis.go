@@ -28,8 +28,10 @@ func (f *frontend) startRedis() error {
 	})
 	connections := redis.NewConnectionLimit(f.cfg.Limits.Connections)
 	var groupOfKey func(key []byte) int
+	localStore := f.backend.store
 	if f.cfg.Cluster.Enabled() {
 		groupOfKey = membership.GroupOfKey
+		localStore = nil
 	}
 	for _, e := range endpoints {
 		password, err := readRedisPassword(e)
@@ -57,6 +59,7 @@ func (f *frontend) startRedis() error {
 			Timeout:           f.cfg.Limits.MessageTimeout,
 			Batching:          f.cfg.Cluster.Enabled(),
 			GroupOfKey:        groupOfKey,
+			Store:             localStore,
 			SplitTransactions: f.cfg.Redis.SplitTransactions,
 			Version:           f.version,
 			Eviction:          f.cfg.Memory.Eviction,

@@ -116,9 +116,11 @@ func TestLimits_OutOfMemoryAbortsTheWholeTransaction(t *testing.T) {
 		c.expect("hset cart items old → :1")
 		c.expect("multi → +OK")
 		c.expect("del cart → +QUEUED")
-		c.Do("HSET", "cart", "items", string(large))
-		if got := c.Do("EXEC").String(); strings.Count(got, "-OOM") != 2 {
-			t.Errorf("%s: EXEC = %.200s, want OOM for each command", policy, got)
+		if got := c.Do("HSET", "cart", "items", string(large)).String(); !strings.HasPrefix(got, "-OOM") {
+			t.Errorf("%s: HSET = %.200s, want OOM", policy, got)
+		}
+		if got := c.Do("EXEC").String(); !strings.HasPrefix(got, "-EXECABORT") {
+			t.Errorf("%s: EXEC = %.200s, want EXECABORT", policy, got)
 		}
 		c.expect(`hget cart items → "old"`)
 
@@ -208,4 +210,61 @@ func TestLimits_SlowPipelineIsServed(t *testing.T) {
 			}
 		}
 	}
+}
+
+func TestLimits_HKeysIgnoresSizeOfValues(t *testing.T) {
+	e := startEndpoint(t, "limits.max_frame = '64KiB'", "limits.output_buffer = '1MiB'", "redis.max_reply = '64KiB'")
+	value := strings.Repeat("v", 8<<10)
+	for _, socket := range []string{harness.StartRedis(t), e.resp} {
+		c := dial(t, socket)
+		for _, count := range []int{200, 1200} { // the store reads a larger hash from a snapshot
+			for i := range count {
+				c.Do("HSET", "h", fmt.Sprint(i), value)
+			}
+			if got := c.Do("HKEYS", "h"); len(got.Elements) != count {
+				t.Errorf("%s: HKEYS = %.200s, want %d fields", socket, got, count)
+			}
+		}
+	}
+	if got := e.MustCall("kv.hkeys", "key", "h").([]any); len(got) != 1200 {
+		t.Errorf("kv.hkeys returned %d fields, want 1200", len(got))
+	}
+}
+
+// Predis does not throw for the errors in the reply to EXEC, and phpredis 5 cannot parse a single one.
+func TestLimits_FullStoreRefusesQueuedWrite(t *testing.T) {
+	requirePHP(t, hasPHPRedis, "phpredis")
+	requirePHP(t, hasPredis, "Predis")
+	e := startEndpoint(t, "memory.limit = '2MiB'")
+	for _, socket := range []string{harness.StartRedis(t, "--maxmemory", "2mb"), e.resp} {
+		got := run(t, "php", "-d", "error_reporting=E_ALL & ~E_DEPRECATED", "php/full_store.php", socket)
+		if want := "OOM OOM OOM 3"; got != want {
+			t.Errorf("%s: got %q, want %q", socket, got, want)
+		}
+	}
+}
+
+// Queuing must estimate a write as EXEC does: compressed, and in place of the value in its database.
+func TestLimits_QueuesWritesThatFit(t *testing.T) {
+	e := startEndpoint(t, "memory.limit = '2MiB'")
+	c := dial(t, e.resp)
+	random := make([]byte, 40<<10)
+	rand.Read(random)
+	c.expect("select 3 → +OK")
+	stored := 0
+	for c.Do("SET", fmt.Sprint(stored), string(random)).Text == "OK" {
+		stored++
+	}
+	c.expect("del 0 → :1")
+	c.expect("select 0 → +OK")
+	c.expect("multi → +OK")
+	c.Do("SET", "compressible", strings.Repeat("v", 1<<20))
+	c.expect("select 3 → +QUEUED")
+	for i := 1; i < stored; i++ {
+		c.Do("SET", fmt.Sprint(i), string(random))
+	}
+	if got := c.Do("EXEC").String(); strings.Count(got, "+OK") != stored+1 {
+		t.Errorf("EXEC = %.200s, want %d times OK", got, stored+1)
+	}
+	c.expect("exists compressible → :0")
 }

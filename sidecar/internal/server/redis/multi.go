@@ -18,6 +18,7 @@ type transaction struct {
 	refusal errorReply // why, if Redis would have queued it
 
 	footprint footprint // of the watched keys and the queued commands
+	forecast  forecast
 }
 
 // abort makes EXEC fail with EXECABORT. Unless Redis has the same error, all later commands fail too:
@@ -88,14 +89,17 @@ func (c *conn) admitToTransaction(cmd *commandSpec, args [][]byte, size int) err
 		return errReply
 	}
 	// Failing at EXEC is too late: Laravel ignores its reply, and would report the writes as stored.
-	return c.checkGroups(t)
+	if errReply := c.checkGroups(t); errReply != "" {
+		return errReply
+	}
+	return c.checkRoom(cmd, args, size)
 }
 
 func runMulti(c *conn, _ [][]byte) errorReply {
 	if c.multi != nil {
 		return "ERR MULTI calls can not be nested"
 	}
-	c.multi = &transaction{}
+	c.multi = &transaction{forecast: forecast{db: c.db}}
 	c.trackWatches(&c.multi.footprint)
 	c.w.ok()
 	return ""

@@ -9,6 +9,7 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/internal/locks"
 	"github.com/coatcheck/coatcheck/sidecar/internal/server"
 	"github.com/coatcheck/coatcheck/sidecar/internal/session"
+	"github.com/coatcheck/coatcheck/sidecar/internal/store"
 	"github.com/coatcheck/coatcheck/sidecar/internal/tenant"
 )
 
@@ -32,6 +33,8 @@ type Config struct {
 
 	// GroupOfKey returns a key's replication group, from 0 to 63. It is nil on a standalone daemon.
 	GroupOfKey func(key []byte) int
+	// Store predicts whether queued writes fit. It is nil in a cluster, where other nodes may hold the keys.
+	Store *store.Store
 	// SplitTransactions executes a transaction that spans groups as one transaction per group.
 	SplitTransactions bool
 }

@@ -56,6 +56,8 @@ func (*HashDelete) Op() Op { return OpHashDelete }
 type HashGetAll struct {
 	Header                      `cbor:"1,keyasint,omitzero"`
 	Returns[HashGetAllResponse] `cbor:"-"`
+	// NamesOnly omits the values. A leader of release 0.2 returns them anyway.
+	NamesOnly bool `cbor:"2,keyasint,omitzero"`
 }
 
 // Op implements Command.
@@ -74,8 +76,18 @@ func (c *HashGetAll) responseSize() int64 {
 	if c.Response.Pending != nil {
 		return c.Response.Pending.Size()
 	}
-	return sizeOfFields(c.Response.Values)
+	if !c.NamesOnly {
+		return sizeOfFields(c.Response.Values)
+	}
+	var nameBytes int64
+	for _, name := range c.Response.Fields {
+		nameBytes += int64(len(name))
+	}
+	return SizeOfNames(len(c.Response.Fields), nameBytes)
 }
+
+// SizeOfNames returns the size of a response with count field names of nameBytes in total.
+func SizeOfNames(count int, nameBytes int64) int64 { return int64(count)*fieldOverhead + nameBytes }
 
 // HashLen counts the fields of a hash.
 type HashLen struct {

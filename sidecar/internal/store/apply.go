@@ -220,7 +220,7 @@ func (s execution) finishResponse(c command.Command, outer *command.Header) {
 			s.finishResponse(c.Commands[i], outer)
 		}
 	case *command.HashGetAll:
-		s.listFields(&c.Response)
+		s.listFields(c)
 	}
 	if outer.MaxResponseBytes != 0 {
 		return

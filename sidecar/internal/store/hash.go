@@ -113,6 +113,8 @@ func (sh *shard) setFields(c *command.Header, v value, pairs [][]byte) (added in
 			b.hashBytes += fieldCost(f)
 			if old, existed := b.hash.ReplaceOrInsert(f); existed {
 				b.hashBytes -= fieldCost(old)
+			} else {
+				b.nameBytes += int64(len(f.name))
 			}
 		}
 	})
@@ -124,6 +126,7 @@ func (sh *shard) removeFields(c *command.Header, v value, names [][]byte) (remov
 		for _, name := range names {
 			if old, existed := b.hash.Delete(fieldKey(name)); existed {
 				b.hashBytes -= fieldCost(old)
+				b.nameBytes -= int64(len(old.name))
 			}
 		}
 	})
@@ -178,13 +181,17 @@ func (sh *shard) hashDel(v value, c *command.HashDelete) command.Result {
 
 // hashGetAll returns the names and values of all fields, sorted by name.
 func (sh *shard) hashGetAll(v value, c *command.HashGetAll) command.Result {
-	if c.ExceedsResponseLimit(v.cost()) {
-		return command.RefuseSize(command.ResponseTooLarge, v.cost())
+	size := v.cost()
+	if c.NamesOnly {
+		size = command.SizeOfNames(v.hash().Len(), v.Box().nameBytes)
+	}
+	if c.ExceedsResponseLimit(size) {
+		return command.RefuseSize(command.ResponseTooLarge, size)
 	}
 	if v.hash().Len() < yieldInterval { // a clone would make the next write copy the hash
-		appendFields(&c.Response, v.hash(), nil)
+		appendFields(c, v.hash(), nil)
 	} else {
-		c.Response.Pending = &hashSnapshot{v.hash().Clone(), v.cost()}
+		c.Response.Pending = &hashSnapshot{v.hash().Clone(), size}
 	}
 	return command.Result{Found: true}
 }
@@ -198,20 +205,25 @@ type hashSnapshot struct {
 func (s *hashSnapshot) Size() int64 { return s.size }
 
 // listFields fills in a response from its pending snapshot, if it has one.
-func (s execution) listFields(r *command.HashGetAllResponse) {
-	if snapshot, ok := r.Pending.(*hashSnapshot); ok {
-		r.Pending = nil
-		appendFields(r, snapshot.fields, s.yield)
+func (s execution) listFields(c *command.HashGetAll) {
+	if snapshot, ok := c.Response.Pending.(*hashSnapshot); ok {
+		c.Response.Pending = nil
+		appendFields(c, snapshot.fields, s.yield)
 	}
 }
 
 // appendFields calls yield after every yieldInterval fields, so a smaller hash needs none.
-func appendFields(r *command.HashGetAllResponse, hash *fields, yield func() bool) {
+func appendFields(c *command.HashGetAll, hash *fields, yield func() bool) {
+	r := &c.Response
 	r.Fields = make([]string, 0, hash.Len())
-	r.Values = make([][]byte, 0, hash.Len())
+	if !c.NamesOnly {
+		r.Values = make([][]byte, 0, hash.Len())
+	}
 	hash.Ascend(func(f field) bool {
 		r.Fields = append(r.Fields, f.name)
-		r.Values = append(r.Values, f.data)
+		if !c.NamesOnly {
+			r.Values = append(r.Values, f.data)
+		}
 		return len(r.Fields)%yieldInterval != 0 || yield()
 	})
 }

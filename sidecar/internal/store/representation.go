@@ -22,6 +22,7 @@ type box struct {
 	uncompressedLen int     // 0 if data is not compressed
 	hash            *fields // nil for a string
 	hashBytes       int64   // estimated memory of hash
+	nameBytes       int64   // total length of the names in hash
 }
 
 // maxPackedLen is the length up to which a string is packed. Each append or rename copies it.

@@ -109,11 +109,11 @@ func kvHGetAll(c *conn, req wire.KeyRef) (wire.HashResponse, error) {
 }
 
 func kvHKeys(c *conn, req wire.KeyRef) (wire.List[wire.BinaryResponse], error) {
-	hash, err := c.readHash(req)
-	if err != nil {
+	cmd := &command.HashGetAll{Header: c.header(req.Bucket, req.Key), NamesOnly: true}
+	if _, err := c.executeOnHash(cmd); err != nil {
 		return nil, err
 	}
-	return listStrings(c, hash.Fields)
+	return listStrings(c, cmd.Response.Fields)
 }
 
 func kvHVals(c *conn, req wire.KeyRef) (wire.List[wire.BinaryResponse], error) {

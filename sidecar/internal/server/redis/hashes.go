@@ -78,6 +78,8 @@ func replyHExists(c *conn, req *call) {
 	c.w.boolInt(response[command.HashGetResponse](req).Values[0] != nil)
 }
 
+func fillHKeys(cmd *command.HashGetAll, _ [][]byte) { cmd.NamesOnly = true }
+
 func replyHKeys(c *conn, req *call) { c.replyKeys(response[command.HashGetAllResponse](req).Fields) }
 
 func replyHVals(c *conn, req *call) {

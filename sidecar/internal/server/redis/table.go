@@ -93,7 +93,7 @@ func hashCommands() []commandSpec {
 		{name: "hdel", arity: -3, flags: flagWrite | flagFast, keys: oneKey, plan: planWith(deleteFields), reply: replyCount},
 		{name: "hgetall", arity: 2, keys: oneKey, plan: planOp(command.OpHashGetAll), reply: replyHGetAll},
 		{name: "hscan", arity: -3, flags: flagNoMulti, keys: oneKey, run: runHScan},
-		{name: "hkeys", arity: 2, keys: oneKey, plan: planOp(command.OpHashGetAll), reply: replyHKeys},
+		{name: "hkeys", arity: 2, keys: oneKey, plan: planWith(fillHKeys), reply: replyHKeys},
 		{name: "hvals", arity: 2, keys: oneKey, plan: planOp(command.OpHashGetAll), reply: replyHVals},
 		{name: "hlen", arity: 2, flags: flagFast, keys: oneKey, plan: planOp(command.OpHashLen), reply: replyCount},
 		{name: "hsetnx", arity: 4, flags: flagWrite | flagFast, keys: oneKey, plan: planWith(setFieldIfAbsent), reply: replyApplied},

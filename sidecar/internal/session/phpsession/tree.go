@@ -3,7 +3,10 @@ package phpsession
 import (
 	"bytes"
 	"encoding/json"
+	"encoding/json/jsontext"
+	"errors"
 	"fmt"
+	"io"
 	"strconv"
 	"strings"
 	"unicode"
@@ -37,9 +40,25 @@ func isJSONContainer(data string) bool {
 	return (strings.HasPrefix(data, "{") || strings.HasPrefix(data, "[")) && json.Valid([]byte(data))
 }
 
+// exceedsTreeDepth reports whether valid JSON is nested too deeply to be indented.
+func exceedsTreeDepth(data string) bool {
+	decoder := jsontext.NewDecoder(strings.NewReader(data), jsontext.AllowInvalidUTF8(true), jsontext.AllowDuplicateNames(true))
+	for decoder.StackDepth() <= maxTreeDepth {
+		if _, err := decoder.ReadToken(); err != nil {
+			return !errors.Is(err, io.EOF)
+		}
+	}
+	return true
+}
+
+// indentJSON formats valid JSON, on one line if it exceeds maxTreeDepth.
 func indentJSON(data string) string {
 	var indented bytes.Buffer
-	_ = json.Indent(&indented, []byte(data), "", "  ") // the data is valid
+	if exceedsTreeDepth(data) {
+		_ = json.Compact(&indented, []byte(data))
+	} else {
+		_ = json.Indent(&indented, []byte(data), "", "  ")
+	}
 	var out strings.Builder
 	for _, r := range strings.TrimSpace(indented.String()) {
 		if r == '\n' || unicode.IsGraphic(r) {

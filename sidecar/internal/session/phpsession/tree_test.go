@@ -25,6 +25,14 @@ func TestFormatTree(t *testing.T) {
 	}
 }
 
+func TestFormatTree_BoundsIndentationOfJSON(t *testing.T) {
+	data := strings.Repeat("[", 1000) + "\"\u009b\",\r1" + strings.Repeat("]", 1000)
+	want := strings.Repeat("[", 1000) + `"\u009b",1` + strings.Repeat("]", 1000) + "\n"
+	if got, ok := FormatTree(data); !ok || got != want {
+		t.Errorf("got %d bytes and %t, want one line of %d bytes", len(got), ok, len(want))
+	}
+}
+
 func FuzzFormatTree(f *testing.F) {
 	f.Add("\x1b|i:\x1b;a|C:1:\"\x1b\":1:{\x1b}e|E:1:\"\x9b\";")
 	f.Add("a|" + strings.Repeat("a:1:{i:0;", 100) + "N;" + strings.Repeat("}", 100))

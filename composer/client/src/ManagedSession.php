@@ -362,7 +362,7 @@ final class ManagedSession
             $params += ['on_conflict' => $this->conflictPolicy($write)];
             $params += $write->isBookkeeping ? ['bookkeeping' => true] : [];
         }
-        if (!$write->needsOutcome && isset($params['token']) && $this->supportsBackground()) {
+        if (!$write->needsOutcome && isset($params['token']) && $this->supportsRelease03()) {
             $params['background'] = true;
         }
         $this->hasUnsavedId = false; // a failed write must not be followed by an empty one
@@ -494,7 +494,7 @@ final class ManagedSession
         return $onDemand === null ? $this->sendMerge($params) : $this->client->call('session.commit', $params + $onDemand)['revision'];
     }
 
-    private function supportsBackground(): bool
+    private function supportsRelease03(): bool
     {
         try {
             return Protocol::supports($this->client->getTransport(), Protocol::SINCE_0_3);
@@ -515,15 +515,18 @@ final class ManagedSession
         if ($this->opened?->label !== null) {
             $merge['base_label'] = $this->opened->label;
         }
+        if ($this->mergesAfterTimeout()) {
+            $params['on_conflict'] = 'merge_after_timeout';
+        }
         try {
             $revision = $this->client->call('session.commit', $params + $merge)['revision'];
             $this->isOutdated = true;
             return $revision;
         } catch (TooLargeException $exception) {
-            if (!isset($params['token'])) {
+            if (!isset($params['token']) && !$this->mergesAfterTimeout()) {
                 throw $exception;
             }
-            // The base does not fit beside the data, so the lock holder wins unexamined.
+            // The base does not fit beside the data, so the lock decides alone.
             return $this->client->call('session.commit', ['on_conflict' => 'reject'] + $params)['revision'];
         }
     }
@@ -564,6 +567,12 @@ final class ManagedSession
         ($this->reportUnpersisted)($exception);
     }
 
+    /** A trial has not waited for the lock. */
+    private function mergesAfterTimeout(): bool
+    {
+        return $this->lacksLock() && $this->options->stage !== Stage::Trial && $this->supportsRelease03();
+    }
+
     private function mayBeLocked(): bool
     {
         return $this->lockState === SessionLockState::Held;
@@ -589,7 +598,7 @@ final class ManagedSession
     }
 
     /**
-     * With the base of a merge, the daemon can tell whether a lock holder must give way. Unlike "reject",
+     * With the base of a merge, the daemon can tell which write must give way after a lock timeout. Unlike "reject",
      * "merge" also reports a conflict without logging a lost write.
      */
     private function conflictPolicy(SessionWrite $write): string
@@ -599,7 +608,7 @@ final class ManagedSession
             $this->isUnlocked() => $write->onConflict === SessionWrite::FOLLOW_LOCKING ? 'overwrite' : 'merge',
             $this->data === null => 'reject',
             $this->revision === self::UNKNOWN_REVISION => 'merge', // only the base can show that nobody has written since
-            $this->options->mergeKeys === '' && !$this->mayBeLocked() => 'reject',
+            $this->options->mergeKeys === '' && !$this->mayBeLocked() && !$this->mergesAfterTimeout() => 'reject',
             default => 'merge',
         };
     }

@@ -34,8 +34,34 @@ final class SlowHolderTest extends SessionTestCase
             'time of a payment beside a time' => [['paid_at' => 'now'], ['seen' => 'now'], 'holder'],
             'payment beside a counter' => [['paid' => true, 'views' => 2], ['views' => 2], 'holder'],
             'login beside a second factor' => [['user' => 'bob'], ['verified' => true], 'holder'],
+            'counter beside a cart and a counter' => [['views' => 2], ['views' => 2, 'cart' => 1], 'other, with a warning'],
         ]);
         self::assertStringContainsString('coatcheck_session_overwrites_total{scope="session"} 4', $this->daemon->metrics());
+    }
+
+    /** @dataProvider handlers */
+    #[DataProvider('handlers')]
+    public function testHolderWithoutLabelKeyUndoesNoLogout(array $ini): void
+    {
+        TestEnvironment::skipInQuickTier();
+        $this->ini = $ini + ['coatcheck.label_key' => ''];
+        $this->assertOutcomes([
+            'URL beside a logout' => [['url' => '/download'], ['user' => null], 'other, with a warning'],
+            'URL beside a logout by false' => [['url' => '/download'], ['user' => false], 'other, with a warning'],
+            'payment beside a counter' => [['paid' => true], ['views' => 2], 'holder'],
+        ]);
+    }
+
+    /** @dataProvider handlers */
+    #[DataProvider('handlers')]
+    public function testTimeGivesWayBesideDeclaredKeysOnlyAfterLockTimeout(array $ini): void
+    {
+        TestEnvironment::skipInQuickTier();
+        $this->ini = $ini + ['coatcheck.merge_keys' => 'views'];
+        $expected = ['views' => 2, 'cart' => 1] + self::BEFORE;
+        self::assertEquals([$expected, ''], $this->overlap(['first' => 'now', 'views' => 2], ['cart' => 1], true, $stored));
+        $this->ini += ['coatcheck.session_locking' => 'merge'];
+        $this->assertOutcomes(['merge mode' => [['first' => 'now'], ['cart' => 1], 'holder, with a warning']], isHolderFirst: true);
     }
 
     /** @dataProvider handlers */
@@ -46,7 +72,12 @@ final class SlowHolderTest extends SessionTestCase
         $this->ini = $ini;
         $this->assertOutcomes([
             'unchanged holder' => [[], ['cart' => 1], 'other'],
-            'payment beside a time' => [['paid' => true], ['seen' => 'now'], 'holder, with a warning'],
+            'payment beside a time' => [['paid' => true], ['seen' => 'now'], 'holder'],
+            'time beside a cart' => [['seen' => 'now'], ['cart' => 1], 'other'],
+            'first time beside a cart' => [['first' => 'now'], ['cart' => 1], 'other'],
+            'time beside the time of a payment' => [['seen' => 'now'], ['paid_at' => 'now'], 'other'],
+            'time of a payment beside a time' => [['paid_at' => 'now'], ['seen' => 'now'], 'holder'],
+            'logout and time beside a cart' => [['user' => null, 'seen' => 'now'], ['cart' => 1], 'holder, with a warning'],
             'second factor beside another login' => [['verified' => true], ['user' => 'bob'], 'holder, with a warning'],
         ], isHolderFirst: true);
     }
@@ -153,7 +184,7 @@ final class SlowHolderTest extends SessionTestCase
         }
         $label = $this->client->sessions($id)[0]['label'] ?? null;
         $stored = json_decode($this->start($id, [])->body(), true);
-        self::assertSame($stored['user'] ?? null, $label);
+        self::assertSame(($this->ini['coatcheck.label_key'] ?? null) === '' ? null : $stored['user'] ?? null, $label);
         return [$stored, $warning];
     }
 

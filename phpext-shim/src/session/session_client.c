@@ -378,13 +378,19 @@ bool coat_is_unchanged(const coat_session *session, zend_string *data)
 	return zend_string_equals(data, session->data) || (ZSTR_LEN(session->data) == 0 && coat_is_empty(data));
 }
 
-/* With the base of a merge, the daemon can tell whether a lock holder must give way. */
+/* A trial has not waited, and a write to another visitor's session is not based on a read. */
+static bool coat_has_timed_out(const coat_session *session)
+{
+	return session->lock == COAT_LOCK_DENIED && !session->settings.is_trial && !session->is_other;
+}
+
+/* With the base of a merge, the daemon can tell which write must give way after a lock timeout. */
 static const char *coat_conflict_policy(const coat_session *session)
 {
 	if (session->settings.session_locking == COAT_LOCKING_OFF) {
 		return "overwrite";
 	}
-	if (session->settings.merge_keys[0] || session->token_active) {
+	if (session->settings.merge_keys[0] || session->token_active || coat_has_timed_out(session)) {
 		return "merge";
 	}
 	return "reject";
@@ -493,11 +499,15 @@ static bool coat_complete_commit(coat_session *session, coat_commit commit, coat
 
 	commit.full_payload = true;
 	commit.is_touch = commit.is_touch || coat_are_variables_unchanged(session);
+	if (coat_has_timed_out(session) && coat_connection_get(session->settings.socket)->minor_version >= 2) {
+		commit.conflict_policy = "merge_after_timeout";
+	}
 	stored = coat_try_commit(session, &commit, err);
-	if (err->kind != COAT_ERROR_TOO_LARGE || commit.is_touch || !session->token_active) {
+	if (err->kind != COAT_ERROR_TOO_LARGE || commit.is_touch ||
+		(!session->token_active && !coat_has_timed_out(session))) {
 		return stored;
 	}
-	/* The base does not fit beside the data, so the lock holder wins unexamined. */
+	/* The base does not fit beside the data, so the lock decides alone. */
 	commit.full_payload = false;
 	commit.conflict_policy = "reject";
 	return coat_try_commit(session, &commit, err);

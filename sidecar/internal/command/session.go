@@ -137,6 +137,8 @@ type MergeInput struct {
 	BaseLabel []byte `cbor:"6,keyasint,omitzero"`
 	// UnixTime is the wall clock of the client's host in seconds, from which the store's time may differ.
 	UnixTime int64 `cbor:"7,keyasint,omitzero"`
+	// TimedOut is set if the client has given up waiting for the lock, unlike one in merge mode.
+	TimedOut bool `cbor:"8,keyasint,omitzero"`
 }
 
 // CommitOutcome reports how a commit dealt with concurrent writes.

@@ -29,9 +29,9 @@ func (s execution) mergeAndCommit(c *command.SessionCommit) command.Result {
 		merged := phpsession.Merge(phpsession.Request{
 			Format: format, Keys: input.Keys,
 			Base: input.Base, Stored: stored.Data, Incoming: c.Value,
-			HeldDuring: heldPeriod(input, stored),
+			Current: currentPeriod(input, stored), TimedOut: input.TimedOut && !stored.HoldsLock,
 		})
-		if merged.Conflict && (!stored.HoldsLock || undoesLabelChange(c, stored)) {
+		if merged.Conflict && !mayOverwrite(c, stored, merged.Overlap) {
 			return command.Refuse(command.Conflict)
 		}
 		if input.MaxBytes > 0 && len(merged.Data) > input.MaxBytes {
@@ -43,7 +43,7 @@ func (s execution) mergeAndCommit(c *command.SessionCommit) command.Result {
 			commit.Label = nil // the key has the value of the concurrent write, which set the label
 		}
 		commit.Revision = stored.Revision
-		if stored.HoldsLock && !merged.Conflict && bytes.Equal(merged.Data, stored.Data) {
+		if (stored.HoldsLock || input.TimedOut) && !merged.Conflict && bytes.Equal(merged.Data, stored.Data) {
 			// A new revision would make other timed-out requests conflict.
 			commit.Touch = true
 			commit.CreateIfMissing = true
@@ -65,9 +65,17 @@ func (s execution) mergeAndCommit(c *command.SessionCommit) command.Result {
 	}
 }
 
-// heldPeriod returns the Unix times during which the committing client has held the lock, if it does.
-func heldPeriod(input *command.MergeInput, stored *command.ConcurrentWrite) phpsession.Period {
-	if !stored.HoldsLock || input.UnixTime == 0 {
+// mayOverwrite decides between two conflicting writes, of which one stays whole. Taking even a removal
+// from the other could leave one user's name beside another's second factor.
+func mayOverwrite(c *command.SessionCommit, stored *command.ConcurrentWrite, overlap phpsession.Overlap) bool {
+	mayUndoLogout := overlap.Revives && c.Merge.LabelKey == "" && c.Label == nil
+	return stored.HoldsLock && !overlap.StoredHasMore() && !mayUndoLogout && !undoesLabelChange(c, stored)
+}
+
+// currentPeriod returns the Unix times that count as current for a client that holds the lock, or has
+// timed out waiting for it.
+func currentPeriod(input *command.MergeInput, stored *command.ConcurrentWrite) phpsession.Period {
+	if !stored.HoldsLock && !input.TimedOut || input.UnixTime == 0 {
 		return phpsession.Period{}
 	}
 	lockedAt := input.UnixTime - stored.HeldMillis/1000

@@ -13,10 +13,11 @@ import (
 const commitOverhead = 8 << 10
 
 var conflictPolicies = map[string]command.ConflictPolicy{
-	"":          command.ConflictOverwrite,
-	"overwrite": command.ConflictOverwrite,
-	"reject":    command.ConflictReject,
-	"merge":     command.ConflictMerge,
+	mergeAfterTimeout: command.ConflictMerge,
+	"":                command.ConflictOverwrite,
+	"overwrite":       command.ConflictOverwrite,
+	"reject":          command.ConflictReject,
+	"merge":           command.ConflictMerge,
 }
 
 func sessionCommit(c *conn, req wire.SessionCommitRequest) (wire.SessionCommitResponse, error) {
@@ -54,7 +55,7 @@ func (c *conn) commitCommand(req wire.SessionCommitRequest) (*command.SessionCom
 	case req.TTLMillis < 1:
 		return nil, c.invalidRequest("ttl_ms is %d; it must be at least 1", req.TTLMillis)
 	case !validPolicy:
-		return nil, c.invalidRequest("on_conflict is %q; it must be overwrite, reject or merge", req.OnConflict)
+		return nil, c.invalidRequest("on_conflict is %q; it must be overwrite, reject, merge or merge_after_timeout", req.OnConflict)
 	}
 	cmd := &c.reused.commit
 	*cmd = command.SessionCommit{
@@ -81,8 +82,11 @@ func (c *conn) commitCommand(req wire.SessionCommitRequest) (*command.SessionCom
 		cmd.Merge = &command.MergeInput{
 			Base: req.MergeBase, Format: string(req.Format), Keys: string(req.MergeKeys),
 			LabelKey: string(req.LabelKey), MaxBytes: c.s.cfg.MaxFrame - commitOverhead,
-			BaseLabel: req.BaseLabel, UnixTime: time.Now().Unix(),
+			BaseLabel: req.BaseLabel, UnixTime: time.Now().Unix(), TimedOut: string(req.OnConflict) == mergeAfterTimeout,
 		}
 	}
 	return cmd, nil
 }
+
+// mergeAfterTimeout is the policy of a client that has given up waiting for the lock.
+const mergeAfterTimeout = "merge_after_timeout"

@@ -17,9 +17,11 @@ type Request struct {
 	Base     []byte // what the incoming writer read
 	Stored   []byte // what other writers have stored since
 	Incoming []byte
-	// HeldDuring is set if the incoming writer holds the lock. Instead of conflicting, it may give up
-	// its changes to the unit if they all store a time in this period.
-	HeldDuring Period
+	// Current is set if the incoming writer holds the lock, or has timed out waiting for it. Instead of
+	// conflicting, it may give up its changes to the unit if they all store a time in this period.
+	Current Period
+	// TimedOut makes the stored write give way by the same rule. A lock holder wins against it anyway.
+	TimedOut bool
 }
 
 // Result is the outcome of a merge. Conflict or Overwritten reports every discarded change.
@@ -32,6 +34,7 @@ type Result struct {
 	// Overwritten lists the declared paths under which a stored change was discarded. It has the
 	// paths as declared, because the keys that match a wildcard are session data.
 	Overwritten []string
+	Overlap     Overlap // of a conflict, if Request.Current is set
 }
 
 // version identifies one of the three inputs of a merge.
@@ -66,24 +69,30 @@ func Merge(req Request) Result {
 	m := merger{entryBudget: int(versionCount) * maxEntries}
 	paths := parseKeyPaths(req.Keys)
 	m.splitNode(root, req.Format, paths, 0)
+	storedChanged, incomingChanged := true, true
+	if root.isSplit {
+		baseUnit := root.unit(base)
+		storedChanged = root.unit(stored) != baseUnit
+		incomingChanged = root.unit(incoming) != baseUnit || root.writesBelowRemovedArray()
+	}
+	var overlap Overlap
+	if storedChanged && incomingChanged && req.Current != (Period{}) {
+		overlap = findOverlap(req, root, paths)
+		incomingChanged = !overlap.incomingGivesWay()
+		storedChanged = !req.TimedOut || !overlap.storedGivesWay()
+	}
 	if !root.isSplit {
-		if req.HeldDuring.holderGivesWay(root, req.Format, paths) {
+		if !incomingChanged {
 			return Result{Data: req.Stored}
 		}
-		return Result{Data: req.Incoming, Conflict: true}
-	}
-	baseUnit := root.unit(base)
-	storedChanged := root.unit(stored) != baseUnit
-	incomingChanged := root.unit(incoming) != baseUnit || root.writesBelowRemovedArray()
-	if storedChanged && incomingChanged {
-		incomingChanged = !req.HeldDuring.holderGivesWay(root, req.Format, paths)
+		return Result{Data: req.Incoming, Conflict: storedChanged, Overlap: overlap}
 	}
 	m.unitSource, m.other = incoming, stored
 	if storedChanged && !incomingChanged {
 		m.unitSource, m.other = stored, incoming
 	}
 	data := req.Format.joinArray(m.mergeChildren(root, req.Format))
-	return Result{Data: []byte(data), Conflict: storedChanged && incomingChanged, Overwritten: m.overwritten}
+	return Result{Data: []byte(data), Conflict: storedChanged && incomingChanged, Overwritten: m.overwritten, Overlap: overlap}
 }
 
 func (n *node) changed(v version) bool { return n.values[v] != n.values[base] }

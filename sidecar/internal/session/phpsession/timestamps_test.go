@@ -39,10 +39,41 @@ func TestMerge_HolderGivesWayIfItChangedOnlyTimes(t *testing.T) {
 	} {
 		got := Merge(Request{
 			Format: c.format, Keys: c.keys, Base: []byte(c.base), Stored: []byte(c.stored), Incoming: []byte(c.incoming),
-			HeldDuring: Period{1799999900, 1800000002},
+			Current: Period{1799999900, 1800000002},
 		})
 		if got.Conflict != (c.want == "") || (!got.Conflict && string(got.Data) != c.want) {
 			t.Errorf("%s: got %q with conflict = %t, want %q", c.name, got.Data, got.Conflict, c.want)
+		}
+	}
+}
+
+func TestMerge_DescribesOverlap(t *testing.T) {
+	for _, c := range []struct {
+		name                   string
+		format                 Format
+		keys                   string
+		base, stored, incoming string
+		hasMore, revives       bool
+	}{
+		{"a counter beside a cart", FormatPHP, "", "n|i:1;", "n|i:2;c|i:1;", "n|i:2;", true, false},
+		{"a payment beside a cart", FormatPHP, "", "n|i:1;", "n|i:2;c|i:1;", "n|i:2;p|i:1;", false, false},
+		{"a top-up beside a poll", FormatPHP, "", "n|i:1;t|i:1;", "n|i:0;t|i:1800000000;", "n|i:9;t|i:1;", false, false},
+		{"more only in a declared key", FormatPHP, "k", "n|i:1;", "n|i:2;k|i:1;", "n|i:3;", false, false},
+		{"one value replaced twice", FormatPHP, "", "u|N;", "u|a:1:{i:0;i:1;}", "u|i:7;", false, false},
+		{"a removed user", FormatPHP, "", "u|i:7;", "", "u|i:7;p|i:1;", false, true},
+		{"a null user", FormatPHP, "k", "u|i:7;", "u|N;", "u|i:7;p|i:1;", false, true},
+		{"a false user in JSON", FormatJSON, "", `{"u":7}`, `{"u":false}`, `{"u":7,"p":1}`, false, true},
+		{"a removed array with a declared key", FormatPHP, "u.k", `u|a:1:{s:1:"i";i:7;}`, "", `u|a:1:{s:1:"i";i:7;}p|i:1;`, false, true},
+		{"a nested removal", FormatPHP, "", `f|a:1:{s:1:"m";i:7;}`, "f|a:0:{}", `f|a:1:{s:1:"m";i:7;}p|i:1;`, false, false},
+		{"two uploads at one position", FormatPHP, "u.*", "", "u|a:1:{i:5;i:1;}", "u|a:1:{i:5;i:2;}", false, false},
+		{"encrypted", FormatPHP, "", "\x01", "\x02", "\x03", false, false},
+	} {
+		got := Merge(Request{
+			Format: c.format, Keys: c.keys, Base: []byte(c.base), Stored: []byte(c.stored), Incoming: []byte(c.incoming),
+			Current: Period{1799999900, 1800000002},
+		})
+		if !got.Conflict || got.Overlap.StoredHasMore() != c.hasMore || got.Overlap.Revives != c.revives {
+			t.Errorf("%s: conflict = %t with %+v, want more = %t and revives = %t", c.name, got.Conflict, got.Overlap, c.hasMore, c.revives)
 		}
 	}
 }

@@ -66,7 +66,7 @@ func dialWithParams(ctx context.Context, path, name string, extra Params) (*Clie
 		return nil, err
 	}
 	c := newClient(path, conn)
-	if _, err := c.sendHello(ctx, name, extra); err != nil {
+	if _, err := c.sendHello(ctx, name, name, extra); err != nil {
 		c.Close()
 		return nil, err
 	}
@@ -131,8 +131,8 @@ func (c *Client) MaxFrame() int { return c.maxFrame }
 func (c *Client) MinorVersion() int { return c.minorVersion }
 
 // sendHello performs the handshake and returns the daemon's response.
-func (c *Client) sendHello(ctx context.Context, name string, extra Params) (wire.HelloResponse, error) {
-	params := NewParams("version", ProtocolVersion, "client", name, "pid", os.Getpid(), "sapi", name)
+func (c *Client) sendHello(ctx context.Context, name, sapi string, extra Params) (wire.HelloResponse, error) {
+	params := NewParams("version", ProtocolVersion, "client", name, "pid", os.Getpid(), "sapi", sapi)
 	var hello wire.HelloResponse
 	if err := c.CallInto(ctx, "hello", append(params, extra...), &hello); err != nil {
 		return wire.HelloResponse{}, err

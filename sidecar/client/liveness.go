@@ -24,14 +24,14 @@ type Liveness struct {
 
 // Dial is like the package-level [Dial], and also registers this process for liveness tracking.
 // Reconnect with the same receiver to retain bound locks.
-func (l *Liveness) Dial(ctx context.Context, path, name string) (*Client, error) {
+func (l *Liveness) Dial(ctx context.Context, path, name, sapi string) (*Client, error) {
 	socket, err := dialSocket(ctx, path)
 	if err != nil {
 		return nil, err
 	}
 	conn := &fileReceiver{UnixConn: socket}
 	c := newClient(path, conn)
-	hello, err := c.sendHello(ctx, name, NewParams("liveness", l.offset))
+	hello, err := c.sendHello(ctx, name, sapi, NewParams("liveness", l.offset))
 	if err != nil {
 		c.Close()
 		return nil, err
@@ -46,6 +46,9 @@ func (l *Liveness) Dial(ctx context.Context, path, name string) (*Client, error)
 	}
 	return c, nil
 }
+
+// File returns the description that holds the byte lock, or nil if the daemon does not track liveness.
+func (l *Liveness) File() *os.File { return l.file }
 
 // replaceLock acquires the new lock before it releases the previous one, so that the process never
 // appears to be dead. An offset of 0 only releases the previous lock.

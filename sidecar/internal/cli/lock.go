@@ -25,8 +25,8 @@ func newLock() *cobra.Command {
 	return cmd
 }
 
-// boundLock is a lock bound to a dedicated connection, so the daemon releases it if this process
-// dies.
+// boundLock is a lock bound to a dedicated connection, so the daemon releases it when this process
+// and its heirs have exited.
 type boundLock struct {
 	remote
 	bucket string
@@ -89,7 +89,9 @@ func isRestarting(err error) bool {
 
 // dial connects as the lock's holder.
 func (l *boundLock) dial(ctx context.Context) (*client.Client, error) {
-	return l.dialWith(ctx, l.liveness.Dial)
+	return l.dialWith(ctx, func(ctx context.Context, path, name string) (*client.Client, error) {
+		return l.liveness.Dial(ctx, path, name, wire.LockRunSAPI)
+	})
 }
 
 // dialAndAcquire makes one acquisition attempt on a new connection.

@@ -23,6 +23,8 @@ type lockRun struct {
 	boundLock
 	wait  time.Duration
 	grace time.Duration
+	// keepsToItself is --close.
+	keepsToItself bool
 }
 
 func newLockRun() *cobra.Command {
@@ -37,8 +39,9 @@ lock's name and COATCHECK_FENCING_TOKEN to a number that increases with every
 grant, which a database can use to reject writes from stale holders. INT, TERM,
 HUP, QUIT, USR1, USR2 and WINCH are forwarded to COMMAND.
 
-The lease is renewed while COMMAND runs. If this process dies, even from
-SIGKILL, the lock is released immediately and COMMAND receives SIGTERM.
+As with flock, the lock lasts until COMMAND and all processes that it has started
+have exited. If it starts a service, pass --close. If this process dies, even
+from SIGKILL, COMMAND receives SIGTERM.
 
 The lock is lost if an operator revokes it, if the daemon is unresponsive for a
 full lease, or if the daemon restarts without persistence. COMMAND then receives
@@ -66,6 +69,7 @@ help exit-codes" for the full list.`,
 	flags.DurationVar(&r.lease, "lease", 30*time.Second, "time until the lock expires if this host fails")
 	flags.DurationVar(&r.wait, "wait", 0, "maximum time to wait for the lock")
 	flags.BoolVar(&r.shared, "shared", false, "acquire the lock in shared mode")
+	flags.BoolVar(&r.keepsToItself, "close", false, "release the lock when COMMAND exits, even if its children go on")
 	flags.IntVar(&r.slots, "slots", 0, "use the lock as a semaphore with at most `N` holders")
 	flags.DurationVar(&r.grace, "grace", 10*time.Second, "delay between SIGTERM and SIGKILL if the lock is lost")
 	return cmd
@@ -104,7 +108,7 @@ func (r *lockRun) run(cmd *cobra.Command, command []string) error {
 	}
 	defer c.close()
 	lost := r.supervise(cmd, c)
-	if lost == nil && !r.release(cmd.Context()) {
+	if lost == nil && !c.heirs.areAlive() && !r.release(cmd.Context()) {
 		lost = errNotHeld
 	}
 	if lost != nil {
@@ -153,6 +157,7 @@ type child struct {
 	signals  chan os.Signal
 	exited   chan struct{} // closed when the process exits
 	tty      *os.File      // controlling terminal, or nil
+	heirs    *heirs        // nil if the lock is not inherited
 }
 
 var forwardedSignals = []os.Signal{
@@ -177,16 +182,29 @@ func (r *lockRun) startChild(cmd *cobra.Command, command []string) (*child, erro
 			signal.Notify(c.signals, s)
 		}
 	}
-	wait, err := platform.StartDependent(c.cmd)
+	var err error
+	if liveness := r.liveness.File(); liveness == nil || r.keepsToItself {
+		err = c.start()
+	} else {
+		c.heirs, err = startWithHeirs(liveness, c.start)
+	}
 	if err != nil {
 		c.close()
 		return nil, wrapStartError(command[0], err)
+	}
+	return c, nil
+}
+
+func (c *child) start() error {
+	wait, err := platform.StartDependent(c.cmd)
+	if err != nil {
+		return err
 	}
 	go func() {
 		defer close(c.exited)
 		_ = wait() // the exit status is read from ProcessState
 	}()
-	return c, nil
+	return nil
 }
 
 func wrapStartError(command string, err error) error {
@@ -255,5 +273,8 @@ func (c *child) close() {
 	signal.Stop(c.signals)
 	if c.tty != nil {
 		c.tty.Close()
+	}
+	if c.heirs != nil {
+		c.heirs.pipe.Close()
 	}
 }

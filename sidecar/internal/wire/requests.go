@@ -22,6 +22,9 @@ type HelloRequest struct {
 	User []byte `wire:"user"`
 }
 
+// LockRunSAPI marks a client whose bound locks last for as long as any process has the lock on its liveness byte.
+const LockRunSAPI = "lock-run"
+
 // SetLivenessRequest selects the liveness ID that is recorded with the connection's later locks.
 type SetLivenessRequest struct {
 	LivenessID int64 `wire:"liveness"`

@@ -95,10 +95,7 @@ func TestLockRun_BusyReportsHolder(t *testing.T) {
 	sh := newShell(t)
 	s, _ := sh.holdLock("nightly")
 	r := sh.expect(75, "", "lock", "run", "nightly", "--", "echo", "started")
-	version, err := os.ReadFile(filepath.Join(harness.Root, "VERSION"))
-	harness.Must(t, err)
-	want := fmt.Sprintf("coatcheck: lock nightly is busy: held by PID %d (coatcheck/%s env) for ",
-		s.cmd.Process.Pid, strings.TrimSpace(string(version)))
+	want := fmt.Sprintf("coatcheck: lock nightly is busy: held by PID %d (lock-run env) for ", s.cmd.Process.Pid)
 	if !strings.HasPrefix(r.err, want) {
 		t.Errorf("error = %q, want prefix %q", r.err, want)
 	}
@@ -216,12 +213,13 @@ func TestLockRun_CrashRelease(t *testing.T) {
 	sh := newShell(t)
 	s, pid := sh.holdLock("l", "--lease", "1h")
 	s.signal(syscall.SIGKILL)
+	s.expect("signal 15") // nobody watches its lock any longer
+	sh.expect(75, "", "lock", "run", "l", "--", "true")
+	s.in.Close()
 	eventually(t, "the lock is released before its lease expires", func() (bool, string) {
 		r := sh.run("lock", "run", "l", "--", "true")
 		return r.code == 0, r.String()
 	})
-	s.expect("signal 15") // the command must not continue as if it held the lock
-	s.in.Close()
 	for line := range s.lines { // the kernel may send the signal once for each dead thread
 		if line != "signal 15" {
 			t.Fatalf("the command printed %q, want only SIGTERM", line)
@@ -395,6 +393,7 @@ func TestLockRun_LockSurvivesRestart(t *testing.T) {
 			s.signal(syscall.SIGUSR1)
 			s.expect("signal 10") // not preceded by SIGTERM
 			s.signal(syscall.SIGKILL)
+			s.in.Close() // let the child exit
 			eventually(t, "the lock is released before its lease expires", func() (bool, string) {
 				return len(sh.locks()) == 0, fmt.Sprint(sh.locks())
 			})

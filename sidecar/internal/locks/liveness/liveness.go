@@ -155,7 +155,7 @@ func (f *File) Scope() uint64 { return f.scope }
 
 // Register returns a descriptor and an ID for a client. The caller must close the descriptor. A
 // reconnecting client keeps previousID if it was issued for this file; a new client passes 0.
-// isPIDVisible states that the kernel has reported the client's PID.
+// isPIDVisible states that the kernel has reported the client's PID, and that its locks end with that process.
 func (f *File) Register(previousID int64, isPIDVisible bool) (*os.File, int64, error) {
 	file, err := f.reopen()
 	if err != nil {
@@ -203,6 +203,16 @@ func (f *File) IsAlive(id int64, pid int) (alive, known bool) {
 	if id&visiblePIDFlag != 0 && errors.Is(unix.Kill(pid, 0), unix.ESRCH) {
 		return false, true
 	}
+	return f.probe(id)
+}
+
+// IsLocked reports whether any process certainly has the lock on a client's byte.
+func (f *File) IsLocked(id int64) bool {
+	isLocked, _ := f.probe(id)
+	return isLocked
+}
+
+func (f *File) probe(id int64) (alive, known bool) {
 	// Control pins the descriptor. Otherwise a concurrent Close during shutdown could let an
 	// unrelated file reuse it.
 	raw, err := f.file.SyscallConn()

@@ -102,6 +102,7 @@ func (c *conn) serve() {
 	c.Run()
 	c.importHold.Release()
 	c.waits.cancelAll()
+	c.awaitHeirs()
 	c.client.Close()
 	c.waits.running.Wait()
 	if c.stopPeerWatch != nil {

@@ -48,7 +48,8 @@ func handleHello(c *conn, req wire.HelloRequest) (wire.HelloResponse, error) {
 // respondWithLivenessFile sends the response to hello together with the liveness file, and returns
 // the client's liveness ID. On error it has sent nothing.
 func (c *conn) respondWithLivenessFile(resp wire.HelloResponse, req wire.HelloRequest) (int64, error) {
-	file, id, err := c.s.cfg.Liveness.Register(req.LivenessID.Value, c.peer.pid != 0)
+	diesWithPID := c.peer.pid != 0 && string(req.SAPI) != wire.LockRunSAPI
+	file, id, err := c.s.cfg.Liveness.Register(req.LivenessID.Value, diesWithPID)
 	if err != nil {
 		return 0, err
 	}

@@ -155,6 +155,19 @@ const heldLease = 2 * lease
 
 // The commands are those of the guide. A request holds its session throughout, and the lock must stay
 // held for longer than its lease, which only renewals by the new server achieve.
+// Whatever the prompt leaves unread goes to the shell, which shows it and keeps it in its history.
+func TestSetup_PromptTakesAllOfAPaste(t *testing.T) {
+	check.Slow(t)
+	h := startSetupHosts(t, 2)[1]
+	keyboard, path := harness.OpenPTY(t)
+	run := h.startSetup("join < " + path)
+	run.AwaitOutput(t, "Paste the line")
+	token := h.readFile("token")
+	_, err := keyboard.WriteString("\n'" + token[:40] + "\n" + strings.TrimSpace(token[40:]) + "'\n")
+	check.Must(t, err)
+	mustContain(t, run.finish(0), "This host is an agent")
+}
+
 func TestSetup_GrowsLiveSiteAsInGuide(t *testing.T) {
 	check.Slow(t)
 	hosts := newSetupHosts(t, 5)
@@ -421,16 +434,17 @@ func TestSetup_JoinsConcurrentlyAndNeverAddsRemovedServer(t *testing.T) {
 	hosts := startSetupHosts(t, 5)
 	web1, web2, web3, twin, agent := hosts[0], hosts[1], hosts[2], hosts[3], hosts[4]
 	twin.name = web2.name
-	runs := []*setupRun{web2.startSetup("join --server"), web3.startSetup("join --server"), twin.startSetup("join --server")}
+	runs := []*setupRun{web2.startSetup("join --server"), web3.startSetup("join --server")}
 	for _, run := range runs {
 		run.AwaitOutput(t, askForRestart)
 	}
-	for _, run := range runs[:2] {
+	twin.mustRefuse("join --server", "another host is joining as server web2")
+	for _, run := range runs {
 		run.restarts++
 		run.host.restart()
 	}
 	mustContain(t, runs[0].finish(0)+runs[1].finish(0), "survives the loss of any one")
-	mustContain(t, runs[2].finish(1), "previous settings and data", "has a server named web2 already")
+	twin.mustRefuse("join --server", "has a server named web2 already")
 
 	web1.follow("coatcheck cluster set-replicas 1; coatcheck cluster remove web2; coatcheck cluster remove web3")
 	web2.mustSetUp("join --server", "is not a member")

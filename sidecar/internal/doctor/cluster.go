@@ -23,7 +23,8 @@ func (d *daemon) checkCluster(c check) {
 		c.fail(m.RecoveryAdvice, "no reachable server has a usable journal")
 		return
 	case m.UUID == "":
-		c.fail("Start all servers. For a new cluster, run `coatcheck cluster bootstrap NAME...`; to join one, run `coatcheck cluster add NAME` there.",
+		c.fail("If `coatcheck cluster init` or `join` was interrupted, run it again. For a cluster that you set up by hand, start all servers, and "+
+			"run `coatcheck cluster bootstrap NAME...`; to join one, run `coatcheck cluster add NAME` there.",
 			"this node is not part of a bootstrapped cluster")
 		return
 	}

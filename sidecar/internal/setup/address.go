@@ -24,6 +24,9 @@ func (a serverAddress) peer() string   { return netip.AddrPortFrom(a.Addr(), a.P
 
 // parseAddress accepts an IP address or a host name, with an optional port.
 func parseAddress(text string) (serverAddress, error) {
+	if _, err := parseToken(text); err == nil { // the errors below would print it
+		return serverAddress{}, errors.New(`that is a token, and not an address; "coatcheck cluster join" asks for it`)
+	}
 	host, port, err := net.SplitHostPort(text)
 	if err != nil {
 		host, port = strings.Trim(text, "[]"), fmt.Sprint(defaultGossipPort)

@@ -41,18 +41,6 @@ func areConsecutive(a, b string) bool {
 	return major[0] == major[1] && max(minor[0], minor[1])-min(minor[0], minor[1]) <= 1
 }
 
-func (v *visitor) checkNameIsFree(name string) error {
-	server, isTaken := v.view.Server(name)
-	switch {
-	case !isTaken:
-		return nil
-	case server.Alive:
-		return fmt.Errorf("the cluster has a server named %s already, at %s; pass another name with --name", name, v.view.Addresses[name])
-	}
-	return fmt.Errorf(`the cluster has a server named %[1]s already, which is down. Pass another name with --name, `+
-		`and if %[1]s is lost, then run "coatcheck cluster remove %[1]s"`, name)
-}
-
 // checkPeerPorts tests the paths that every node needs.
 func (v *visitor) checkPeerPorts(ctx context.Context) error {
 	return v.forEachServer(func(name string, p *survey.Profile) error { return v.checkServer(ctx, name, p.Peer) })

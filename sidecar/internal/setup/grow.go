@@ -72,7 +72,8 @@ func (j *joiner) addServer(ctx context.Context, v *visitor, name string) error {
 		return nil
 	case !isPossible:
 		j.printf("%s forwards its requests to %s. There is no redundancy yet, because two servers are less safe than one.\n"+
-			"Run \"sudo coatcheck cluster join --server\" on a third host. Any will do, such as the database's.", name, v.members()[0])
+			"Run \"sudo coatcheck cluster join --server\" on a third host. Any will do, such as the database's.\n"+
+			"If a third server has joined already, but is down, run this command again when it is back.", name, v.members()[0])
 		j.reportIdleServers(v, name)
 		return j.finishAdding()
 	default:

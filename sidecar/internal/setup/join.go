@@ -32,6 +32,7 @@ type JoinOptions struct {
 type joiner struct {
 	*host
 	options JoinOptions
+	claim   *nameClaim // nil unless this run has one
 }
 
 // Join makes this host a node of an existing cluster. An agent may become a server.
@@ -58,6 +59,7 @@ func (j *joiner) begin(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	defer j.releaseName(ctx, t)
 	c, err := j.checkCluster(ctx, t)
 	if ctx.Err() != nil {
 		err = errInterrupted
@@ -75,7 +77,7 @@ func (j *joiner) begin(ctx context.Context) error {
 		err = j.revertAfter(ctx, err)
 		if ctx.Err() == nil && !errors.Is(err, errHasState) {
 			j.Out = io.Discard
-			_, cause := j.checkCluster(ctx, t) // another host may have taken the name meanwhile
+			_, cause := j.checkCluster(ctx, t) // a port may have been closed meanwhile
 			err = errors.Join(err, cause)
 		}
 		return err
@@ -205,7 +207,7 @@ func (j *joiner) obtainToken(ctx context.Context) (token, error) {
 	if err != nil || !exists(j.secretFile()) {
 		return t, err
 	}
-	return t, checkSharesSecret(t, j.secretFile())
+	return t, checkSharesSecret(t, j.secretFile(), "If it has left that one, delete the file")
 }
 
 // checkTokenIsOwn keeps a script from believing that a node has moved to another cluster. A node needs no
@@ -221,15 +223,19 @@ func (j *joiner) checkTokenIsOwn(ctx context.Context) error {
 	case err != nil:
 		return err
 	}
-	return checkSharesSecret(t, j.cfg.Cluster.SecretFile)
+	remedy := fmt.Sprintf("stop the daemon, empty %s, and delete that file and the [cluster] table. Then start the daemon, and run this command again", j.cfg.Data)
+	if j.cfg.Cluster.Role == config.RoleServer {
+		remedy = `run "coatcheck cluster remove" for it, ` + remedy
+	}
+	return checkSharesSecret(t, j.cfg.Cluster.SecretFile, "To move it, "+remedy)
 }
 
-func checkSharesSecret(t token, path string) error {
+func checkSharesSecret(t token, path, remedy string) error {
 	secrets, err := readSecrets(path)
 	if err != nil || slices.ContainsFunc(t.Secrets, func(s string) bool { return slices.Contains(secrets, s) }) {
 		return err
 	}
-	return fmt.Errorf("%s has another secret than the token, so this host may belong to another cluster. If it has left that one, delete the file", path)
+	return fmt.Errorf("%s has another secret than the token, so this host may belong to another cluster. %s", path, remedy)
 }
 
 // checkCluster runs all checks that need the cluster, and returns what to write.
@@ -293,7 +299,8 @@ func (j *joiner) planServer(ctx context.Context, t token, v *visitor) (c convers
 	if err != nil {
 		return c, err
 	}
-	if err := errors.Join(v.checkNameIsFree(name), j.checkMemory(limit, v), v.checkServerPorts(ctx, address)); err != nil {
+	nameErr := j.claimName(ctx, v, nameClaim{name, address})
+	if err := errors.Join(nameErr, j.checkMemory(limit, v), v.checkServerPorts(ctx, address)); err != nil {
 		return c, err
 	}
 	document := j.document.Unset("cluster", "servers")

@@ -10,6 +10,7 @@ import (
 	"hash/crc32"
 	"io"
 	"os"
+	"regexp"
 	"strings"
 
 	"golang.org/x/term"
@@ -45,17 +46,20 @@ var (
 	errTruncatedToken = errors.New("the token is truncated or altered; copy the whole line. " + tokenAdvice)
 )
 
-// parseToken ignores white space, which terminals and editors add anywhere in a long line.
+var tokenPattern = regexp.MustCompile(tokenPrefix + "[A-Z2-7]+")
+
+// parseToken ignores white space, which terminals and editors add anywhere in a long line, and what was
+// copied with the token, such as quotes or a prompt.
 func parseToken(text string) (t token, err error) {
 	text = strings.Join(strings.Fields(strings.TrimPrefix(text, "\ufeff")), "")
-	encoded, hasPrefix := strings.CutPrefix(text, tokenPrefix)
+	found := tokenPattern.FindString(text)
 	switch {
 	case text == "":
 		return t, errEmptyToken
-	case !hasPrefix && !strings.HasPrefix(tokenPrefix, text):
+	case found == "" && !strings.HasPrefix(tokenPrefix, text):
 		return t, errNoToken
 	}
-	decoded, err := tokenEncoding.DecodeString(encoded)
+	decoded, err := tokenEncoding.DecodeString(strings.TrimPrefix(found, tokenPrefix))
 	end := len(decoded) - crc32.Size
 	if err != nil || end < 0 || binary.BigEndian.Uint32(decoded[end:]) != crc32.ChecksumIEEE(decoded[:end]) {
 		return t, errTruncatedToken
@@ -90,7 +94,7 @@ func readToken(ctx context.Context, in io.Reader, prompt io.Writer) (token, erro
 		defer term.Restore(fd, state) //nolint:errcheck // after Ctrl-C; it fails only if the terminal is gone
 		defer fmt.Fprintln(prompt)
 		fmt.Fprint(prompt, `Paste the line from "sudo coatcheck cluster token" (it is not shown): `)
-		read = func() ([]byte, error) { return term.ReadPassword(fd) }
+		read = func() ([]byte, error) { return readHidden(fd, prompt) }
 	}
 	var text []byte
 	done := make(chan error, 1)
@@ -107,6 +111,28 @@ func readToken(ctx context.Context, in io.Reader, prompt io.Writer) (token, erro
 			return token{}, fmt.Errorf("read the token: %w", err)
 		}
 		return parseToken(string(text))
+	}
+}
+
+// readHidden reads lines until they make a token, because the shell would show and remember the rest of a paste.
+func readHidden(fd int, prompt io.Writer) (text []byte, err error) {
+	for {
+		line, err := term.ReadPassword(fd)
+		isBlank := len(bytes.TrimSpace(line)) == 0
+		if err != nil || isBlank && len(text) > 0 {
+			return text, err
+		}
+		if isBlank {
+			continue
+		}
+		isFirst := len(text) == 0
+		text = append(text, line...)
+		if _, err := parseToken(string(text)); err == nil {
+			return text, nil
+		}
+		if isFirst {
+			fmt.Fprint(prompt, "\nThat is not a whole token. Paste the rest, or press Enter to stop: ")
+		}
 	}
 }
 

@@ -15,7 +15,10 @@ func TestParseToken_AcceptsPastedLine(t *testing.T) {
 	if got := sampleToken.encode(); got != storedToken {
 		t.Fatalf("encode() = %s", got)
 	}
-	for _, text := range []string{storedToken, "  " + storedToken + " \r\n", "\ufeff" + storedToken[:80] + "\r\n\u00a0" + storedToken[80:]} {
+	for _, text := range []string{
+		storedToken, "  " + storedToken + " \r\n", "\ufeff" + storedToken[:80] + "\r\n\u00a0" + storedToken[80:],
+		`"` + storedToken + `"`, "root@coatcheck1:~# coatcheck cluster token\n" + storedToken + "\nroot@coatcheck1:~# ",
+	} {
 		if got, err := parseToken(text); err != nil || !reflect.DeepEqual(got, sampleToken) {
 			t.Errorf("parseToken(%q) = %+v, %v", text, got, err)
 		}

@@ -25,8 +25,10 @@ func addSetupFlags(cmd *cobra.Command, options *setup.Options) {
 // runSetup turns Ctrl-C and a lost terminal into a canceled context, so that the command decides where it
 // is safe to stop.
 func runSetup(cmd *cobra.Command, options *setup.Options, run func(context.Context) error) error {
-	ctx, stop := signal.NotifyContext(cmd.Context(), syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP, syscall.SIGPIPE)
+	ctx, stop := signal.NotifyContext(cmd.Context(), syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP)
 	defer stop()
+	// A closed standard output must not end the command halfway. Any broken connection raises the signal too.
+	signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE)
 	options.Out = cmd.OutOrStdout()
 	return wrapFailure(run(ctx))
 }

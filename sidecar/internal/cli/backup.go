@@ -162,6 +162,7 @@ The backup is staged and verified first; a corrupt backup changes nothing. The
 coatcheck service is then restarted to load it, and PHP requests wait during the
 restart. All writes since the backup are lost, so consider taking another backup
 first. Cache entries are dropped, because they may be older than your database.
+Locks without a lease are released, because their jobs may have ended.
 
 If you do not use systemd, or --data is not the service's directory, restart the
 daemon manually. A missing data directory is created, unless you are root.
@@ -193,7 +194,7 @@ run "coatcheck cluster bootstrap".`,
 	addDataFlag(cmd, &dir)
 	f.addKeyFileFlag(cmd)
 	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "only verify the backup, in a temporary directory under TMPDIR")
-	cmd.Flags().BoolVar(&keepCache, "keep-cache", false, "keep cache entries; safe only if no application has run since the backup began")
+	cmd.Flags().BoolVar(&keepCache, "keep-cache", false, "keep cache entries and locks without a lease; safe only if no application has run since the backup began")
 	return cmd
 }
 

@@ -112,7 +112,7 @@ func (b Backup) Save(fsys fsutil.FS, path string) (size int64, err error) {
 
 var errBackupDiffers = errors.New("the backup differs from what was written; check the disk")
 
-// CachePolicy determines whether a restore keeps the cache entries of the backup.
+// CachePolicy determines whether a restore keeps the cache entries of the backup, and its locks without a lease.
 type CachePolicy uint8
 
 const (
@@ -145,7 +145,7 @@ func Restore(dir string, r io.Reader, keys *Keys, cache CachePolicy) (report Rep
 		return report, fmt.Errorf("not a coatcheck backup: %w", errNotJournal)
 	}
 	if cache == KeepCache {
-		if err := d.markCacheCurrent(unpackingDir); err != nil {
+		if err := d.stageCacheState(cacheCurrent); err != nil {
 			return report, err
 		}
 	}
@@ -159,12 +159,13 @@ func Restore(dir string, r io.Reader, keys *Keys, cache CachePolicy) (report Rep
 	return report, errors.Join(d.RemoveAll(supersededDir), d.sync())
 }
 
-func (d directory) markCacheCurrent(subdir string) error {
-	root, err := d.OpenDir(subdir)
+// stageCacheState gives the unpacked journal another state than cacheRestored.
+func (d directory) stageCacheState(state cacheState) error {
+	root, err := d.OpenDir(unpackingDir)
 	if err != nil {
 		return err
 	}
-	return errors.Join(directory{root}.writeCacheState(cacheCurrent), root.Close())
+	return errors.Join(directory{root}.writeCacheState(state), root.Close())
 }
 
 // HasStagedBackup reports whether dir contains a staged backup that the next startup will
@@ -254,8 +255,9 @@ func (d directory) installStagedBackup() (installed bool, err error) {
 		if err := d.forEachJournalFile(".", d.Remove); err != nil {
 			return false, err
 		}
-		// This also syncs the directory. A backup that keeps its cache brings a file of its own.
-		if err := d.writeCacheState(cacheStale); err != nil {
+		d.unmarkRunning()
+		// This also syncs the directory. A journal that keeps its locks brings a file of its own.
+		if err := d.writeCacheState(cacheRestored); err != nil {
 			return false, err
 		}
 		if err := d.Rename(stagedDir, installingDir); err != nil {

@@ -26,6 +26,8 @@ const (
 	cacheUnsynced cacheState = "unsynced\n"
 	// cacheStale means that writes are missing.
 	cacheStale cacheState = "stale   \n"
+	// cacheRestored is like cacheStale, but the applications have gone on since, so locks are stale too.
+	cacheRestored cacheState = "restored\n"
 )
 
 // cacheKeeper maintains the file.
@@ -47,7 +49,7 @@ func (k *cacheKeeper) load() error {
 	}
 	defer f.Close()
 	b, err := io.ReadAll(io.LimitReader(f, int64(len(cacheStale))))
-	if k.saved = cacheState(b); k.saved != cacheCurrent && k.saved != cacheUnsynced {
+	if k.saved = cacheState(b); k.saved != cacheCurrent && k.saved != cacheUnsynced && k.saved != cacheRestored {
 		k.saved = cacheStale
 	}
 	return err
@@ -90,10 +92,14 @@ func (j *Journal) currentCacheState() cacheState {
 // dropCacheIfStale must precede the first save of the clock, which forgets a reboot.
 func (j *Journal) dropCacheIfStale() {
 	hasHostCrashed := j.cache.saved == cacheUnsynced && j.clock.hasRebooted()
-	if !hasHostCrashed && j.cache.saved != cacheStale {
+	switch {
+	case j.cache.saved == cacheRestored:
+		j.releaseEndlessLocks()
+	case hasHostCrashed, j.cache.saved == cacheStale:
+		j.cache.save(cacheStale)
+	default:
 		return
 	}
-	j.cache.save(cacheStale)
 	var dropped int64
 	for shard := range command.Shards {
 		dropped += j.store.DiscardCache(shard, j.clock.now(), j.Append)
@@ -103,4 +109,13 @@ func (j *Journal) dropCacheIfStale() {
 		cause = "the host was restarted without stopping the daemon"
 	}
 	j.cfg.Log.Warn("dropped the cache, because writes may be missing", "cause", cause, "entries", dropped)
+}
+
+// releaseEndlessLocks frees the locks whose release is among the missing writes, and would never come again.
+func (j *Journal) releaseEndlessLocks() {
+	var released int64
+	for shard := range command.Shards {
+		released += j.store.ReleaseEndlessLocks(shard, j.clock.now(), j.Append)
+	}
+	j.cfg.Log.Warn("released the locks without a lease, because their jobs may have ended since the backup", "locks", released)
 }

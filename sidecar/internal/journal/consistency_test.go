@@ -6,6 +6,7 @@ import (
 	"math"
 	"math/rand/v2"
 	"os"
+	"path/filepath"
 	"strconv"
 	"strings"
 	"sync"
@@ -190,7 +191,7 @@ func (r *crashRun) checkRecovery(moment string, required int, copyDisk func(dir 
 	if r.t.Failed() {
 		return
 	}
-	if err := errors.Join(os.RemoveAll(r.scratch), copyDisk(r.scratch)); err != nil {
+	if err := errors.Join(os.RemoveAll(r.scratch), copyDisk(r.scratch), os.RemoveAll(filepath.Join(r.scratch, runningName))); err != nil {
 		r.t.Errorf("%s: %v", moment, err)
 		return
 	}

@@ -15,6 +15,7 @@
 //	DIR/SYNCED                     watermark: the position of the last fsync
 //	DIR/CLOCK                      relates the times in the records to the host's clocks
 //	DIR/CACHE                      tells the next run whether writes may be missing
+//	DIR/RUNNING                    tells a copy that it was made while the daemon ran
 //	DIR/RESERVE                    disk space for the next snapshot
 //
 // A [Journal] consists of a writer, which appends to the active segment, and a compactor, which
@@ -27,6 +28,8 @@
 //     state that Local has reported or revealed, unless the disk was slow at that moment.
 //   - Open drops the cache entries if writes may be missing: after a restore, a repair, a crash of the
 //     host, or a run that ended while the journal was not writable.
+//   - A copy of a running standalone daemon's directory opens like a restored backup, or is refused if it
+//     has missed a file.
 //   - Files that are deleted while the journal is open are written again within a tick.
 //   - [Local] does not reveal a change before it is committed, unless the journal is not writable.
 //   - Beyond the watermark, pages and whole segments may be lost in any order. Open keeps the

@@ -97,9 +97,9 @@ func TestSnapshot_CleansUpAfterFailure(t *testing.T) {
 	for range 5 * maxBackoffTicks {
 		tick(j)
 	}
-	// Expect CACHE, LOCK, RESERVE, SYNCED and two segments.
-	if files, err := os.ReadDir(cfg.Dir); err != nil || len(files) > 6 {
-		t.Errorf("files = %v, %v; want at most 6", files, err)
+	// Expect CACHE, LOCK, RESERVE, RUNNING, SYNCED and two segments.
+	if files, err := os.ReadDir(cfg.Dir); err != nil || len(files) > 7 {
+		t.Errorf("files = %v, %v; want at most 7", files, err)
 	}
 	if j.Ready() == nil {
 		t.Error("journal became writable without a snapshot")

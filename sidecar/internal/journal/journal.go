@@ -235,6 +235,12 @@ func (j *Journal) load() error {
 	if j.watermark, err = openWatermark(j.dir); err != nil {
 		return err
 	}
+	if c.isLiveCopy {
+		if err := j.adoptLiveCopy(c); err != nil {
+			return errors.Join(err, j.watermark.close())
+		}
+	}
+	j.markRunning()
 	j.tail = &recoveredTail{c, r}
 	j.seg = &segment{number: r.number + 1}
 	if err := j.activateSegment(); err != nil && r.records == 0 {
@@ -366,5 +372,9 @@ func (j *Journal) Close() error {
 	default:
 		j.cache.save(cacheStale)
 	}
-	return errors.Join(err, j.closeFiles(), j.lock.Close(), j.dir.Close())
+	err = errors.Join(err, j.closeFiles())
+	if j.compactor.lostDirectory == nil {
+		j.dir.unmarkRunning()
+	}
+	return errors.Join(err, j.lock.Close(), j.dir.Close())
 }

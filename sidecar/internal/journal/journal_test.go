@@ -51,6 +51,7 @@ func copyDir(t *testing.T, dir string) string {
 	t.Helper()
 	copied := t.TempDir()
 	check.Must(t, os.CopyFS(copied, os.DirFS(dir)))
+	check.Must(t, os.RemoveAll(filepath.Join(copied, runningName))) // it stands for the original
 	return copied
 }
 

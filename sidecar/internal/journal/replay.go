@@ -24,6 +24,9 @@ type CorruptionError struct {
 }
 
 func (e *CorruptionError) Error() string {
+	if errors.Is(e.Err, errIncompleteCopy) {
+		return fmt.Sprintf("%s: %v", e.File, e.Err)
+	}
 	if errors.Is(e.Err, errMissingSnapshot) {
 		return fmt.Sprintf("%s: %v; put it back, or restore the directory from a backup", e.File,
 			e.Err)
@@ -49,6 +52,8 @@ type fileSet struct {
 	segments  []uint64
 	snapshots []uint64
 	synced    position
+
+	isLiveCopy bool
 }
 
 // listFiles scans the directory, ignoring temporary files.
@@ -74,7 +79,10 @@ func listFiles(dir directory, keys *Keys) (c fileSet, err error) {
 	}
 	slices.Sort(c.segments)
 	slices.Sort(c.snapshots)
-	return c, nil
+	if c.isLiveCopy, err = dir.isLiveCopy(); c.isLiveCopy {
+		c.allowShorterEnd()
+	}
+	return c, err
 }
 
 // sizes returns the size of the newest snapshot and the total size of the segments that follow it.
@@ -133,6 +141,7 @@ func (c fileSet) liveFiles() (snapshot uint64, segments []uint64, corruption *Co
 // restore, which must be safe for concurrent use. Cluster records go to log, and are an error if
 // log is nil. It stops at the first gap in the unsynced tail, and reports that in the result.
 func (c fileSet) replay(restore func(record []byte) error, log ClusterLog) (r replayResult, err error) {
+	defer func() { err = c.explainMissingFile(err) }()
 	pool := newReplayPool(restore, log)
 	defer pool.close()
 	snapshot, segments, corruption := c.liveFiles()

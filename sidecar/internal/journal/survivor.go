@@ -84,6 +84,9 @@ func (s *Survivor) Convert(write Source) (original string, err error) {
 	if err != nil {
 		return "", fmt.Errorf("verify the recovered journal: %w", err)
 	}
+	if err := d.stageCacheState(cacheStale); err != nil { // the holders of its locks may still run
+		return "", err
+	}
 	original = d.uniqueName(originalDir)
 	if err := d.copyJournalTo(original); err != nil {
 		return "", errors.Join(fmt.Errorf("copy the original journal: %w", err), d.RemoveAll(original))

@@ -39,6 +39,7 @@ func (j *Journal) checkFiles() directoryState {
 	}
 	if j.dir.lacks(cacheStateName) {
 		j.cache.saved = ""
+		j.markRunning() // it was probably deleted too
 	}
 	name := j.findMissingData()
 	if name == "" {

@@ -120,6 +120,13 @@ func StartDependent(cmd *exec.Cmd) (wait func() error, err error) {
 	return func() error { return <-exited }, nil
 }
 
+// IdentifyFile returns what a file has in common with none of its copies. An inode's number can be reused.
+func IdentifyFile(f File) (string, error) {
+	var st unix.Statx_t
+	err := unix.Statx(int(f.Fd()), "", unix.AT_EMPTY_PATH, unix.STATX_INO|unix.STATX_BTIME, &st)
+	return fmt.Sprintf("%d %d.%09d", st.Ino, st.Btime.Sec, st.Btime.Nsec), err
+}
+
 // Allocate extends a file to size bytes and assigns disk space to them.
 func Allocate(f File, size int64) error {
 	var err error = unix.EINTR

@@ -148,6 +148,13 @@ func StartDependent(cmd *exec.Cmd) (wait func() error, err error) {
 // SyncData syncs the whole file, including its timestamps.
 func SyncData(f *os.File) error { return f.Sync() }
 
+// IdentifyFile returns the inode's number, which a copy gets only if the original was deleted first.
+func IdentifyFile(f File) (string, error) {
+	var st syscall.Stat_t
+	err := syscall.Fstat(int(f.Fd()), &st)
+	return fmt.Sprint(st.Ino), err
+}
+
 // Allocate appends zeros. If they do not fit, it restores the previous size.
 func Allocate(f File, size int64) error {
 	info, err := f.Stat()

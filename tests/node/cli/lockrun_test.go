@@ -210,7 +210,7 @@ func TestLockRun_Semaphore(t *testing.T) {
 
 // Covers the crash release guarantee for lock run.
 func TestLockRun_CrashRelease(t *testing.T) {
-	sh := newShell(t)
+	sh := newShell(t, "data = 'DIR/data'")
 	s, pid := sh.holdLock("l", "--lease", "1h")
 	s.signal(syscall.SIGKILL)
 	s.expect("signal 15") // nobody watches its lock any longer

@@ -42,6 +42,8 @@
                 <referencedClass name="WP_SQLite_DB"/>
                 <!-- Added after Laravel 8. -->
                 <referencedClass name="Illuminate\Foundation\Console\AboutCommand"/>
+                <!-- Added in Symfony 8.2. -->
+                <referencedClass name="Symfony\Component\HttpFoundation\Session\Storage\Handler\ClearableSessionHandlerInterface"/>
             </errorLevel>
         </UndefinedClass>
         <UndefinedDocblockClass>
@@ -82,6 +84,7 @@
             <errorLevel type="suppress">
                 <!-- Psalm does not support the conditional declaration of an interface. -->
                 <file name="composer/laravel/src/Cache/FlushesLocks.php"/>
+                <file name="composer/symfony/src/Session/ClearsSessions.php"/>
             </errorLevel>
         </UnrecognizedStatement>
     </issueHandlers>

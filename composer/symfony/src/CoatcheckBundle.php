@@ -37,7 +37,7 @@ final class CoatcheckBundle extends Bundle
         $container->addCompilerPass(new FrameworkPass());
         // Must run after FrameworkPass, whose factories it looks for.
         $container->addCompilerPass(new InMemoryPass());
-        // Must run after CachePoolPass, which gives each chained pool its own adapter definitions.
+        // Must run after FrameworkPass too, and after CachePoolPass, which gives each chained pool its own adapter definitions.
         $container->addCompilerPass(new NonEvictablePoolsPass());
     }
 }

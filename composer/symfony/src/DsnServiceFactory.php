@@ -23,12 +23,17 @@ use Symfony\Component\Semaphore;
 
 /**
  * Creates services for coatcheck:// DSNs and clients, and delegates all other connections to
- * Symfony. The choice is made at runtime, because a DSN may come from an environment variable.
+ * Symfony, with all their arguments. The choice is made at runtime, because a DSN may come from an
+ * environment variable.
  *
  * @internal
  */
 final class DsnServiceFactory
 {
+    public const MISSING_CACHE_BUCKET = 'Cache pools in coatcheck require "coatcheck.cache.bucket" or '
+        . '"coatcheck.session.prefix". Set one to a name that is unique to this application, such as "shop". '
+        . 'The name must not be empty.';
+
     public const MISSING_LOCK_BUCKET = 'Locks and semaphores in coatcheck require "coatcheck.lock.bucket" or '
         . '"coatcheck.session.prefix". Set one to a name that is unique to this application, such as "shop". '
         . 'The name, or "?bucket=" in a DSN, must not be empty.';
@@ -66,7 +71,7 @@ final class DsnServiceFactory
      *
      * @throws \InvalidArgumentException if the DSN is invalid
      */
-    public static function createCacheConnection(#[\SensitiveParameter] mixed $dsn, mixed ...$arguments): mixed
+    public static function createCacheConnection(#[\SensitiveParameter] mixed $dsn, #[\SensitiveParameter] mixed ...$arguments): mixed
     {
         return self::createClient($dsn) ?? AbstractAdapter::createConnection($dsn, ...$arguments);
     }
@@ -75,16 +80,19 @@ final class DsnServiceFactory
      * Wraps the Lock component's StoreFactory::createStore().
      *
      * @throws \InvalidArgumentException if the DSN or an option is invalid, or there is no bucket
+     *
+     * @psalm-suppress TooManyArguments Symfony 8.2 takes $advisory
      */
     public static function createLockStore(
         float $initialTtl,
         ?float $maxWait,
         ?string $bucket,
         #[\SensitiveParameter] mixed $connection,
+        mixed ...$arguments,
     ): Lock\PersistingStoreInterface {
         [$client, $bucket] = self::parseLockConnection($connection, $bucket);
         return $client === null
-            ? Lock\Store\StoreFactory::createStore($connection)
+            ? Lock\Store\StoreFactory::createStore($connection, ...$arguments)
             : new CoatcheckStore($client, $initialTtl, $maxWait, $bucket);
     }
 
@@ -92,15 +100,18 @@ final class DsnServiceFactory
      * Wraps the Semaphore component's StoreFactory::createStore().
      *
      * @throws \InvalidArgumentException if the DSN is invalid, or there is no bucket
+     *
+     * @psalm-suppress TooManyArguments a later Symfony may take more
      */
     public static function createSemaphoreStore(
         ?string $bucket,
         #[\SensitiveParameter] mixed $connection,
+        mixed ...$arguments,
     ): Semaphore\PersistingStoreInterface {
         [$client, $bucket] = self::parseLockConnection($connection, $bucket);
         // A lock and a semaphore of the same name are unrelated.
         return $client === null
-            ? Semaphore\Store\StoreFactory::createStore($connection)
+            ? Semaphore\Store\StoreFactory::createStore($connection, ...$arguments)
             : new SemaphoreStore($client, "semaphores:$bucket");
     }
 
@@ -121,11 +132,12 @@ final class DsnServiceFactory
         ?RequestStack $requests,
         ?MarshallerInterface $marshaller,
         #[\SensitiveParameter] mixed $connection,
-        array $factoryOptions = [],
+        #[\SensitiveParameter] array $factoryOptions = [],
+        mixed ...$arguments,
     ): \SessionHandlerInterface {
         [$client, $overrides] = self::parseSessionConnection($connection, $factoryOptions);
         return $client === null
-            ? SessionHandlerFactory::createHandler($connection, $factoryOptions)
+            ? SessionHandlerFactory::createHandler($connection, $factoryOptions, ...$arguments)
             : new CoatcheckSessionHandler($client, $overrides + $options, $logger, $requests, marshaller: $marshaller);
     }
 

@@ -11,6 +11,7 @@ final class ThrowsTagsTest extends TestCase
 {
     /** Public methods that do not throw. All others must document their exceptions. */
     private const NON_THROWING = [
+        'AdapterFactory' => ['__construct'],
         'BoundCoatcheckStore' => ['__construct'],
         'CoatcheckAdapterTrait' => ['prune'],
         'CoatcheckBundle' => ['boot', 'build'],
@@ -25,6 +26,8 @@ final class ThrowsTagsTest extends TestCase
         'InMemoryStorageFactory' => ['__construct'],
         'LockName' => ['of'],
         'LocksCommand' => ['__construct'],
+        'NamespacePin' => ['__construct'],
+        'PinnedBucket' => ['__construct'],
         'RequestResetter' => ['reset'],
         'RouteListener' => ['__invoke'],
         'SemaphoreStore' => ['__construct'],

@@ -27,6 +27,7 @@ final class CoatcheckAdapter extends AbstractAdapter implements PruneableInterfa
      * @param string $bucket the prefix of this adapter's bucket names
      * @param bool $evictable false for a pool whose items are state, which a full daemon must not evict
      * @param bool $holdsRateLimits true for a rate limiter's pool, whose short-lived items wait for no disk
+     * @param NamespacePin|null $pin set by the bundle for a pool whose items must outlive a release
      *
      * @throws \Psr\Cache\InvalidArgumentException if the namespace contains reserved characters
      */
@@ -38,9 +39,10 @@ final class CoatcheckAdapter extends AbstractAdapter implements PruneableInterfa
         string $bucket = self::DEFAULT_BUCKET,
         bool $evictable = true,
         bool $holdsRateLimits = false,
+        ?NamespacePin $pin = null,
     ) {
         parent::__construct($namespace, $defaultLifetime);
-        $this->init($client, $bucket, $namespace, $marshaller, $evictable);
+        $this->init($client, $bucket, $namespace, $marshaller, $evictable, $pin);
         $this->rateLimitTransport = $holdsRateLimits ? $client->getTransport() : null;
     }
 }

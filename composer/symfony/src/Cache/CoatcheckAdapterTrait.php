@@ -10,6 +10,7 @@ use Coatcheck\Client\KeyValueInterface;
 use Coatcheck\Client\Transport\Protocol;
 use Coatcheck\Client\Transport\TransportInterface;
 use Coatcheck\Exception as CoatcheckException;
+use Symfony\Component\Cache\Adapter\TagAwareAdapterInterface;
 use Symfony\Component\Cache\CacheItem;
 use Symfony\Component\Cache\Marshaller\DefaultMarshaller;
 use Symfony\Component\Cache\Marshaller\MarshallerInterface;
@@ -24,10 +25,16 @@ use Symfony\Component\Cache\Marshaller\MarshallerInterface;
  */
 trait CoatcheckAdapterTrait
 {
-    private KeyValueInterface $items;
+    private KeyValueInterface|PinnedBucket $items;
     private string $namespacePrefix;
     private MarshallerInterface $marshaller;
     private bool $hasDefaultMarshaller;
+
+    /**
+     * Set for a cache that shares its namespace with state. It ignores the pin, but records it before
+     * writing, or its items would pass for the state of an earlier version in the same directory.
+     */
+    private ?\Closure $recordPin = null;
 
     /** Null unless the items are a rate limiter's. */
     private ?TransportInterface $rateLimitTransport = null;
@@ -48,22 +55,37 @@ trait CoatcheckAdapterTrait
         return true;
     }
 
-    /** @return string the name of the pool's bucket */
+    /** @return \Closure(): string returns the name of the pool's bucket */
     private function init(
         ClientInterface $client,
         string $bucket,
         string $namespace,
         ?MarshallerInterface $marshaller,
         bool $evictable,
-    ): string {
+        ?NamespacePin $pin,
+    ): \Closure {
         // The namespace "a:b" is the sub-namespace "b" of "a", so they share a bucket.
         [$root] = explode(':', $namespace);
         $name = $root === '' ? $bucket : "$bucket:" . (strlen($root) > 128 ? hash('sha256', $root) : $root);
-        $this->items = $client->bucket($name)->withEvictableWrites($evictable);
         $this->namespacePrefix = $root === '' ? '' : "$root:";
         $this->marshaller = $marshaller ?? new DefaultMarshaller();
         $this->hasDefaultMarshaller = $this->marshaller::class === DefaultMarshaller::class;
-        return $name;
+        $resolve = null;
+        // A pool that is derived from a pinned one inherits the pin, but has its own namespace.
+        if ($pin !== null && $pin->ownNamespace === $root) {
+            $format = is_a(self::class, TagAwareAdapterInterface::class, true) ? 'tagged' : 'plain';
+            $resolve = static fn (): string => $pin->resolve($client, $bucket, $format);
+        }
+        if ($resolve === null || $evictable) {
+            $this->recordPin = $resolve;
+            $this->items = $client->bucket($name)->withEvictableWrites($evictable);
+            return static fn (): string => $name;
+        }
+        $this->items = new PinnedBucket($this->namespacePrefix, static function () use ($client, $bucket, $evictable, $resolve): array {
+            $pinned = $resolve();
+            return [$client->bucket("$bucket:$pinned")->withEvictableWrites($evictable), "$pinned:"];
+        });
+        return static fn (): string => "$bucket:" . $resolve();
     }
 
     /**
@@ -128,6 +150,7 @@ trait CoatcheckAdapterTrait
      */
     protected function doSave(array $values, int $lifetime): array
     {
+        $this->recordPin?->__invoke();
         $marshalled = $this->marshaller->marshall($values, $failed);
         // A lifetime beyond the protocol's range, which is 31,000 years, means no expiry.
         $ttl = $lifetime > 0 && $lifetime <= 1e12 ? $lifetime : null;

@@ -40,14 +40,15 @@ final class CoatcheckTagAwareAdapter extends AbstractTagAwareAdapter implements 
 
     private const VERSION_BYTES = 8;
 
-    /** Maps each tag to its current version. */
-    private readonly KeyValueInterface $tags;
+    /** @var KeyValueInterface|\Closure(): KeyValueInterface maps each tag to its current version; a closure if there is a pin */
+    private readonly KeyValueInterface|\Closure $tags;
 
     /**
      * @param int $defaultLifetime in seconds, for items without a lifetime; 0 for $maxLifetime
      * @param string $bucket the prefix of this adapter's bucket names
      * @param int $maxLifetime in seconds
      * @param bool $evictable false for a pool whose items are state, which a full daemon must not evict
+     * @param NamespacePin|null $pin set by the bundle for a pool whose items must outlive a release
      *
      * @throws \Psr\Cache\InvalidArgumentException if the namespace contains reserved characters
      */
@@ -59,11 +60,13 @@ final class CoatcheckTagAwareAdapter extends AbstractTagAwareAdapter implements 
         string $bucket = CoatcheckAdapter::DEFAULT_BUCKET,
         private readonly int $maxLifetime = self::DEFAULT_MAX_LIFETIME,
         bool $evictable = true,
+        ?NamespacePin $pin = null,
     ) {
         parent::__construct($poolNamespace, $defaultLifetime);
-        $itemsBucket = $this->init($client, $bucket, $poolNamespace, $marshaller, $evictable);
+        $findItemsBucket = $this->init($client, $bucket, $poolNamespace, $marshaller, $evictable, $pin);
         // "@" is not allowed in namespaces, so this name cannot collide with another pool.
-        $this->tags = $client->bucket("$itemsBucket@tags")->withEvictableWrites($evictable);
+        $openTags = static fn (): KeyValueInterface => $client->bucket($findItemsBucket() . '@tags')->withEvictableWrites($evictable);
+        $this->tags = $pin === null ? $openTags() : $openTags;
     }
 
     protected function doFetch(array $ids): array
@@ -76,7 +79,7 @@ final class CoatcheckTagAwareAdapter extends AbstractTagAwareAdapter implements 
         if ($tags === []) {
             return $items;
         }
-        $current = $this->tags->mget(\array_keys($tags));
+        $current = $this->openTags()->mget(\array_keys($tags));
         foreach ($items as $id => $item) {
             foreach ($item['versions'] ?? [] as $tag => $version) {
                 if ($current[$tag] !== $version) {
@@ -95,7 +98,7 @@ final class CoatcheckTagAwareAdapter extends AbstractTagAwareAdapter implements 
     protected function doClear(string $namespace): bool
     {
         if ($namespace === $this->namespacePrefix) {
-            $this->tags->flush();
+            $this->openTags()->flush();
         }
         return $this->clearItems($namespace);
     }
@@ -130,7 +133,7 @@ final class CoatcheckTagAwareAdapter extends AbstractTagAwareAdapter implements 
 
     protected function doInvalidate(array $tagIds): bool
     {
-        $this->tags->del(array_map($this->parseTagName(...), $tagIds));
+        $this->openTags()->del(array_map($this->parseTagName(...), $tagIds));
         return true;
     }
 
@@ -153,7 +156,7 @@ final class CoatcheckTagAwareAdapter extends AbstractTagAwareAdapter implements 
             $calls["get $tag"] = ['kv.get', ['key' => (string) $tag]];
             $calls["ttl $tag"] = ['kv.ttl', ['key' => (string) $tag]];
         }
-        $responses = $this->tags->callAll($calls);
+        $responses = $this->openTags()->callAll($calls);
         $extendCalls = [];
         foreach ($tags as $tag) {
             // If the tag was just invalidated, the unused version makes the items misses.
@@ -162,8 +165,13 @@ final class CoatcheckTagAwareAdapter extends AbstractTagAwareAdapter implements 
                 $extendCalls[] = ['kv.expire', ['key' => (string) $tag, 'ttl_ms' => $ttlMs]];
             }
         }
-        $this->tags->callAll($extendCalls);
+        $this->openTags()->callAll($extendCalls);
         return $versions;
+    }
+
+    private function openTags(): KeyValueInterface
+    {
+        return $this->tags instanceof \Closure ? ($this->tags)() : $this->tags;
     }
 
     /** Strips the namespace and the "\0tags\0" (or "\1tags\1") prefix from a Symfony tag ID. */

@@ -51,10 +51,6 @@ use Symfony\Component\Semaphore\PersistingStoreInterface as SemaphoreStoreInterf
  */
 final class CoatcheckExtension extends Extension
 {
-    private const MISSING_CACHE_BUCKET = 'Cache pools in coatcheck require "coatcheck.cache.bucket" or '
-        . '"coatcheck.session.prefix". Set one to a name that is unique to this application, such as "shop". '
-        . 'The name must not be empty.';
-
     /** @throws \Symfony\Component\Config\Definition\Exception\InvalidConfigurationException */
     public function load(array $configs, ContainerBuilder $container): void
     {
@@ -68,6 +64,7 @@ final class CoatcheckExtension extends Extension
         $container->setAlias(ClientInterface::class, 'coatcheck.client');
         $container->setAlias(Client::class, 'coatcheck.client');
         $container->setParameter('coatcheck.session.options', $config['session']);
+        $container->setParameter('coatcheck.cache.bucket', $config['cache']['bucket']);
         $container->setParameter('coatcheck.cache.non_evictable_pools', $config['cache']['non_evictable_pools']);
         $container->register('coatcheck.request_resetter', RequestResetter::class)
             ->setPublic(true)->addTag('kernel.reset', ['method' => 'reset']);
@@ -88,7 +85,7 @@ final class CoatcheckExtension extends Extension
                 ->setArguments([$config['lock']['bucket'], $client]);
         }
         if (class_exists(AbstractAdapter::class)) {
-            $bucket = self::requireBucket($config['cache']['bucket'], self::MISSING_CACHE_BUCKET);
+            $bucket = self::requireBucket($config['cache']['bucket'], DsnServiceFactory::MISSING_CACHE_BUCKET);
             $maxLifetime = $config['cache']['max_lifetime'];
             self::addAdapter($container, 'coatcheck', CoatcheckAdapter::class, $bucket);
             self::addAdapter($container, 'coatcheck_tag_aware', CoatcheckTagAwareAdapter::class, $bucket, $maxLifetime);
@@ -102,7 +99,7 @@ final class CoatcheckExtension extends Extension
         }
         if ($config['cache']['bucket'] === null) {
             $adapters = ['cache.adapter.coatcheck', 'cache.adapter.coatcheck_tag_aware'];
-            self::rejectIfUsed($container, $adapters, self::MISSING_CACHE_BUCKET);
+            self::rejectIfUsed($container, $adapters, DsnServiceFactory::MISSING_CACHE_BUCKET);
         }
         if ($config['lock']['bucket'] === null) {
             $stores = ['coatcheck.lock.store', 'coatcheck.lock.bound_store', 'coatcheck.semaphore.store'];

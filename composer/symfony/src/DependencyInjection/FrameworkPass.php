@@ -4,6 +4,7 @@ declare(strict_types=1);
 
 namespace Coatcheck\Symfony\DependencyInjection;
 
+use Coatcheck\Symfony\Cache\AdapterFactory;
 use Coatcheck\Symfony\DsnServiceFactory;
 use Symfony\Component\Cache\Adapter\AbstractAdapter;
 use Symfony\Component\Config\Definition\Exception\InvalidConfigurationException;
@@ -37,6 +38,9 @@ final class FrameworkPass implements CompilerPassInterface
         $requests = new Reference('request_stack', ContainerBuilder::NULL_ON_INVALID_REFERENCE);
         foreach ($container->getDefinitions() as $definition) {
             match ($definition->getFactory()) {
+                [AbstractAdapter::class, 'createAdapter'] => $definition->setFactory(
+                    [new Definition(AdapterFactory::class, ['%coatcheck.cache.bucket%']), 'createAdapter'],
+                ),
                 [AbstractAdapter::class, 'createConnection'] => self::replaceFactory($definition, 'createCacheConnection'),
                 [SemaphoreStoreFactory::class, 'createStore'] => self::replaceFactory(
                     $definition,
@@ -82,7 +86,20 @@ final class FrameworkPass implements CompilerPassInterface
     /** @param list<mixed> $arguments prepended to the original factory arguments */
     private static function replaceFactory(Definition $definition, string $method, array $arguments = []): void
     {
+        if ($definition->isAbstract() && $arguments !== []) {
+            return; // its children replace arguments by their position
+        }
+        /** @var array{class-string, string} $factory */
+        $factory = $definition->getFactory();
+        $original = $definition->getArguments();
+        foreach ((new \ReflectionMethod(...$factory))->getParameters() as $position => $parameter) {
+            if (array_key_exists("\$$parameter->name", $original)) {
+                $original[$position] = $original["\$$parameter->name"];
+                unset($original["\$$parameter->name"]);
+            }
+        }
+        ksort($original);
         $definition->setFactory([DsnServiceFactory::class, $method]);
-        $definition->setArguments([...$arguments, ...array_values($definition->getArguments())]);
+        $definition->setArguments([...$arguments, ...array_values($original)]);
     }
 }

@@ -19,6 +19,7 @@ use Coatcheck\Client\SessionOpenResult;
 use Coatcheck\Client\SessionOptions;
 use Coatcheck\Client\SessionParams;
 use Coatcheck\Client\SessionWrite;
+use Coatcheck\Client\UserSessions;
 use Coatcheck\Exception as CoatcheckException;
 use Coatcheck\InvalidArgumentException;
 use Coatcheck\RefusedException;
@@ -39,7 +40,7 @@ use Symfony\Component\HttpFoundation\Session\Storage\Handler\AbstractSessionHand
  *   conditional.
  * - Every write labels the session with its user; see SessionRegistry.
  */
-final class CoatcheckSessionHandler extends AbstractSessionHandler implements ManagedSessionHandlerInterface
+final class CoatcheckSessionHandler extends AbstractSessionHandler implements ManagedSessionHandlerInterface, ClearsSessions
 {
     /** The key of the attribute bag in $_SESSION. */
     private const ATTRIBUTES = '_sf2_attributes';
@@ -229,6 +230,20 @@ final class CoatcheckSessionHandler extends AbstractSessionHandler implements Ma
             return true;
         }
         return parent::destroy($sessionId);
+    }
+
+    /**
+     * Ends all sessions with this handler's prefix. Requests that are using one cannot save it.
+     *
+     * @throws CoatcheckException if the request fails, or the sessions belong to another Unix user
+     */
+    public function clear(): void
+    {
+        $ended = $this->client->call('session.end', ['prefix' => $this->options->prefix, 'own_user' => true, 'all' => true]);
+        if ($ended === 0) {
+            // The daemon reports sessions that are out of this user's reach only to a search by label.
+            (new UserSessions($this->client, $this->options->prefix, self::class, stage: $this->options->stage))->list();
+        }
     }
 
     /** Releases the lock when nothing was written. */

@@ -9,6 +9,7 @@ use Coatcheck\Client\Migration\Stage;
 use Coatcheck\Client\SessionParams;
 use Coatcheck\InvalidArgumentException;
 use Symfony\Component\HttpFoundation\Session\Storage\Handler\AbstractSessionHandler;
+use Symfony\Component\HttpFoundation\Session\Storage\Handler\ClearableSessionHandlerInterface;
 use Symfony\Component\HttpFoundation\Session\Storage\Handler\StrictSessionHandler;
 
 /**
@@ -17,7 +18,7 @@ use Symfony\Component\HttpFoundation\Session\Storage\Handler\StrictSessionHandle
  *
  * @internal
  */
-final class DualWriteSessionHandler extends AbstractSessionHandler
+final class DualWriteSessionHandler extends AbstractSessionHandler implements ClearsSessions
 {
     /** A file name has at most 255 bytes, and begins with "sess_". */
     private const MAX_FILE_ID_BYTES = 250;
@@ -25,6 +26,7 @@ final class DualWriteSessionHandler extends AbstractSessionHandler
     private function __construct(
         private readonly DualWriteHandler $handler,
         private readonly \SessionHandlerInterface $old,
+        private readonly CoatcheckSessionHandler $coatcheck,
         private readonly bool $isOldStoreFiles,
     ) {
     }
@@ -50,9 +52,10 @@ final class DualWriteSessionHandler extends AbstractSessionHandler
             throw new InvalidArgumentException('cannot migrate sessions twice: session.save_handler is coatcheck_migration, '
                 . 'and coatcheck.migration.stage is set too; restore the old session.save_handler, or remove the stage');
         }
+        $coatcheck = $createCoatcheck();
         // The namespace is the bundle's prefix, whatever the save path is.
-        $handler = new DualWriteHandler($stage, $old, $createCoatcheck(), isSavePathAddress: true);
-        return new self($handler, $old, isOldStoreFiles: $builtInHandler === 'files');
+        $handler = new DualWriteHandler($stage, $old, $coatcheck, isSavePathAddress: true);
+        return new self($handler, $old, $coatcheck, isOldStoreFiles: $builtInHandler === 'files');
     }
 
     /** Returns the handler that a service would get without the migration. */
@@ -105,6 +108,26 @@ final class DualWriteSessionHandler extends AbstractSessionHandler
     public function gc($maxlifetime): int|false
     {
         return $this->handler->gc($maxlifetime);
+    }
+
+    /**
+     * Clears the old store first, or a request could copy a session from there afterwards.
+     *
+     * @throws \LogicException if the old handler cannot be cleared
+     * @throws \Exception if either handler does
+     *
+     * @psalm-suppress UndefinedInterfaceMethod added in Symfony 8.2
+     */
+    public function clear(): void
+    {
+        if (!$this->old instanceof ClearableSessionHandlerInterface) {
+            throw new \LogicException(sprintf(
+                'Cannot clear the sessions, because the old handler "%s" does not support that; finish the migration first.',
+                get_debug_type($this->old),
+            ));
+        }
+        $this->old->clear();
+        $this->coatcheck->clear();
     }
 
     /** @throws \RuntimeException if the old store is the primary, and its handler returns false */

@@ -24,8 +24,9 @@ final class TestKernel extends Kernel
         private readonly array $config,
         private $configure,
         bool $debug = false,
+        string $environment = 'test',
     ) {
-        parent::__construct('test', $debug);
+        parent::__construct($environment, $debug);
     }
 
     public function registerBundles(): iterable

@@ -13,6 +13,7 @@ use Coatcheck\Symfony\Session\SessionRegistry;
 use Coatcheck\Symfony\Tests\ClientTestTrait;
 use PHPUnit\Framework\Attributes\DataProvider;
 use PHPUnit\Framework\TestCase;
+use Symfony\Component\HttpKernel\Kernel;
 use Symfony\Component\Filesystem\Filesystem;
 
 /**
@@ -221,11 +222,16 @@ final class ApplicationTest extends TestCase
         $resume = self::$directory . '/resume';
         $slow = $this->startRequest('laptop', '/public/set', ['set' => ['seen' => '1'], 'until' => $resume]);
         Daemon::eventually('the request has read the session', static fn () => file_exists("$resume.awaited"));
+        $id = $this->cookies['laptop'];
         $this->request('laptop', '/shop/logout');
         touch($resume);
         $slow->wait();
 
-        self::assertStringContainsString('seen', $this->readStoredData('laptop'));
+        // Since Symfony 7.4.28 and 8.1.16, every logout changes the ID, and so discards the slow request's write.
+        $keepsId = Kernel::VERSION_ID < 70428 || (Kernel::VERSION_ID >= 80000 && Kernel::VERSION_ID < 80116);
+        self::assertSame($keepsId, self::client()->sessionExists($id, self::PREFIX));
+        self::assertSame($keepsId, str_contains($this->readStoredData('laptop'), 'seen'));
+        self::assertStringContainsString('cart', $this->readStoredData('laptop'));
         self::assertSame([0, 0], $this->countSessions());
     }
 

@@ -202,7 +202,7 @@ final class CoatcheckSessionHandlerTest extends SessionHandlerContract
         TestEnvironment::requireDetectableDecodingFailures();
         $data = '_sf2_attributes|O:6:"Broken":0:{}';
         $this->store($data);
-        $environment = ['SOCKET' => Daemon::sharedSocket()];
+        $environment = ['SOCKET' => Daemon::sharedSocket(), 'COATCHECK_TEST_AUTOLOAD' => (string) getenv('COATCHECK_TEST_AUTOLOAD')];
         $response = CgiRequest::start(__DIR__ . '/Fixtures/fatal_error_on_decode.php', [], "PHPSESSID=$this->id", $environment)->wait();
         self::assertStringContainsString('Fatal error: Class Broken', $response);
         self::assertStringContainsString('a fatal error occurred while decoding it', $response);

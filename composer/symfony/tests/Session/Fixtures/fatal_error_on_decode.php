@@ -12,7 +12,7 @@ use Symfony\Component\HttpFoundation\Session\Storage\NativeSessionStorage;
 
 require __DIR__ . '/../../autoload.php';
 
-spl_autoload_register(static fn (string $class) => eval("class $class { abstract function none(); }"));
+spl_autoload_register(static fn (string $class) => $class === 'Broken' && eval("class $class { abstract function none(); }"));
 $handler = new CoatcheckSessionHandler(Client::connect((string) getenv('SOCKET'), ['transport' => 'stream']), ['prefix' => '']);
 (new NativeSessionStorage([], $handler))->start();
 echo 'not reached';

@@ -109,7 +109,7 @@ func followSymfonyGuide(t *testing.T, ini []string) {
 	insertBefore(t, filepath.Join(s.app, "config/bundles.php"), "];", harness.ReadCodeBlocks(t, guide, "## Installation", "php", 1)[0])
 
 	major := runShell(t, s.app, `php -r 'require "vendor/autoload.php"; echo App\Kernel::MAJOR_VERSION;'`)
-	for i, block := range harness.ReadCodeBlocks(t, guide, "## Configuration", "yaml", 6) {
+	for i, block := range harness.ReadCodeBlocks(t, guide, "## Configuration", "yaml", 7) {
 		if major == "5" && strings.Contains(block, "semaphore:") {
 			continue // as the guide says, Symfony 5.4 has no such option
 		}

@@ -183,6 +183,16 @@ final class StatePoolsTest extends TestCase
         self::assertFalse($this->deploy('1', static fn (object $container) => $container->get('derived')->hasItem('visitor')));
     }
 
+    public function testStatePoolsWorkWithTheFakeDaemon(): void
+    {
+        TestEnvironment::skipInQuickTier();
+        $use = static fn (object $container) => array_map(
+            static fn () => $container->get('test.limiter.default')->create('visitor')->consume()->isAccepted(),
+            [1, 2],
+        );
+        self::assertSame([true, false], $this->deploy('1', $use, ['dsn' => 'coatcheck://memory']));
+    }
+
     public function testPoolThatWasCreatedDuringAnOutageFindsItsState(): void
     {
         TestEnvironment::skipInQuickTier();

@@ -56,9 +56,11 @@ nav:
       - security.md
       - monitoring.md
   - Look up:
+      - glossary.md
       - commands.md
       - settings.md
       - PHP settings: https://github.com/coatcheck/coatcheck/blob/main/php.ini.example
+      - rules.md
       - consistency.md
       - redis.md
       - protocol.md

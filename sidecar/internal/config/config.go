@@ -93,7 +93,7 @@ type Config struct {
 	// Lock configures lock leases.
 	Lock Lock `key:"lock"`
 
-	// Session configures session lifetime and ownership.
+	// Session configures the ownership of sessions. PHP sets their lifetime.
 	Session Session `key:"session"`
 
 	// Journal configures persistence. It applies only if data is set.
@@ -210,8 +210,9 @@ type Journal struct {
 	//   - no: whatever the kernel had not yet flushed.
 	Fsync string `key:"fsync" default:"state" oneof:"state everysec always no"`
 
-	// Values controls whether cached values are persisted along with sessions and locks. Disabling
-	// it reduces disk writes, but the cache is empty after a restart. It must be true in a cluster,
+	// Values controls whether values are persisted along with sessions and locks. Disabling it
+	// reduces disk writes, but every restart then loses all values: the cache, and also state such
+	// as counters, revoked tokens and the locks of Redis clients. It must be true in a cluster,
 	// where the replicated log contains all values.
 	Values bool `key:"values" default:"true"`
 
@@ -277,10 +278,11 @@ type Memory struct {
 	Limit AutoSize `key:"limit" default:"auto" min:"0" max:"16777216MiB"`
 
 	// Eviction selects the values that may be evicted at a memory limit, like maxmemory-policy in
-	// Redis. It does not apply to sessions, or to the entries that the cache drivers write, which
-	// are always evictable. Values that cannot be evicted may use half of a limit, and further
-	// writes of such values are rejected. The policy applies to all tenants, and to the keys that
-	// Redis clients use as locks.
+	// Redis. It does not apply to sessions, or to the entries that the cache drivers mark as
+	// evictable. They do not mark those of a store or pool that opts out, or of Laravel's add() and
+	// increment(). Values that cannot be evicted may use half of a limit, and further writes of such
+	// values are rejected. The policy applies to all tenants, and to the keys that Redis clients use
+	// as locks.
 	//   - noeviction: none.
 	//   - volatile-lru: those that have a TTL, least recently used first.
 	//   - allkeys-lru: all, least recently used first.

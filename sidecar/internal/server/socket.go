@@ -15,10 +15,11 @@ import (
 // tenant's output buffer quota.
 var errOutputBufferFull = errors.New("output buffer limit reached")
 
-// socket performs I/O with raw system calls, which saves at least 20% per request over package net
-// (see docs/performance.md). The descriptor is non-blocking, so the Go scheduler need not
-// be notified of each call, and the write deadline is armed only if a write blocks. Package net
-// still provides polling, deadlines and Close.
+// socket performs I/O with raw system calls, which saves at least 20% per request over package net:
+// system calls and the Go scheduler dominate a single request, and waking another core can cost more
+// than the request itself. The descriptor is non-blocking, so the Go scheduler need not be notified
+// of each call, and the write deadline is armed only if a write blocks. Package net still provides
+// polling, deadlines and Close.
 //
 // One reader and one writer may use a socket concurrently.
 type socket struct {

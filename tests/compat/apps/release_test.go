@@ -143,8 +143,8 @@ func (s *site) checkCounters(other *harness.Daemon) {
 
 func followWordPressGuide(t *testing.T, extension string) {
 	const guide = "wordpress.md"
-	commands := harness.ReadCodeBlocks(t, guide, "## Installation", "sh", 3)
-	unzip, require, link := commands[0], readRepositoryCommands(t)+commands[1], commands[2]
+	commands := harness.ReadCodeBlocks(t, guide, "## Install", "sh", 4)
+	unzip, require, link := commands[0], readRepositoryCommands(t)+commands[2], commands[3]
 	const initialize = `echo '{"repositories": {"packagist.org": false}}' >composer.json` + "\n"
 	// composer/installers is not available without Packagist. This is its effect.
 	const move = "mv vendor/coatcheck/wordpress wp-content/plugins/coatcheck"

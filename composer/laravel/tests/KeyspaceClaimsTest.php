@@ -45,6 +45,16 @@ final class KeyspaceClaimsTest extends LaravelTestCase
         }
     }
 
+    public function testRefusalNamesTheEnvironment(): void
+    {
+        $this->useDrivers($this->deploy('Production', 'shop'));
+        $message = Thrown::by(fn () => $this->useDrivers($this->deploy('staging', 'shop')), InvalidArgumentException::class)->getMessage();
+        self::assertStringContainsString('the environment is "staging", but a production site uses the ', $message);
+        self::assertStringNotContainsString('database', $message);
+        $this->useDrivers($this->deploy('PRODUCTION', 'shop'));
+        $this->useDrivers($this->deploy('worker', 'shop', ['coatcheck.env' => 'Production ']));
+    }
+
     public function testOtherCopiesRun(): void
     {
         $this->useDrivers($this->deploy('local', 'first')); // records nothing

@@ -56,7 +56,7 @@ final class KeyspaceClaims
      */
     public function check(ClientInterface $client, string $keyspace, bool $isNamed = false): void
     {
-        $environment = (string) (($this->boot->all()['coatcheck']['env'] ?? null) ?: $this->boot->all()['app']['env'] ?? '');
+        $environment = strtolower(trim((string) (($this->boot->all()['coatcheck']['env'] ?? null) ?: $this->boot->all()['app']['env'] ?? '')));
         $isPage = $this->tracker->isHandlingRequest();
         $storage = $this->app->storagePath();
         $marker = '/coatcheck-' . md5("$keyspace\0$environment\0$isPage\0$storage");
@@ -101,18 +101,17 @@ final class KeyspaceClaims
         $records = $client->bucket(self::BUCKET);
         [$owner, $ttlMs] = $records->callAll([['kv.get', ['key' => sha1($keyspace)]], ['kv.ttl', ['key' => sha1("claim:$keyspace")]]]);
         $hasOtherOwner = $owner !== null && $owner !== $database; // release 0.2 records nothing else, and also for a command
-        $message = "coatcheck: a production site with the database \"$owner\" uses the $keyspace, and this one has \"$database\". "
-            . 'Give each application, including a staging copy, its own COATCHECK_' . ($isNamed ? 'SESSION_PREFIX' : 'PREFIX');
+        $advice = 'Give each application, including a staging copy, its own COATCHECK_' . ($isNamed ? 'SESSION_PREFIX' : 'PREFIX');
         if ($environment !== 'production' && ($ttlMs > 0 || $hasOtherOwner)) {
-            throw new InvalidArgumentException("$message. If \"$environment\" is a part of that site, set COATCHECK_ENV=production. "
-                . 'If that site is gone, run php artisan coatcheck:unclaim');
+            throw new InvalidArgumentException("coatcheck: the environment is \"$environment\", but a production site uses the $keyspace. $advice. "
+                . 'If this is a part of that site, set COATCHECK_ENV=production. If that site is gone, run php artisan coatcheck:unclaim');
         }
         $mustClaim = $environment === 'production' && ($owner !== $database || $ttlMs < self::TTL_SECONDS * 1000 / 2);
         if ($mustClaim && $this->tracker->isHandlingRequest()) {
             $records->mset([sha1($keyspace) => $database, sha1("claim:$keyspace") => ''], self::TTL_SECONDS);
         }
         if ($hasOtherOwner && !$isNamed) {
-            $this->app->make('log')->error($message);
+            $this->app->make('log')->error("coatcheck: a production site with the database \"$owner\" uses the $keyspace, and this one has \"$database\". $advice");
         }
     }
 }

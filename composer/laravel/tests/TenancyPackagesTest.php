@@ -74,6 +74,40 @@ final class TenancyPackagesTest extends LaravelTestCase
 
     /** @dataProvider provideVariants */
     #[DataProvider('provideVariants')]
+    public function testBackfilledTenantStaysTheSame(string $variant): void
+    {
+        $visit = fn (string $key, ?string $createdAt) => $this->boot($variant, TenancyPackage::createTenant($key, $createdAt))->recordVisit();
+        foreach (['acme' => '2020-01-01 00:00:00', 'zeta' => null] as $key => $createdAt) {
+            self::assertSame([self::FIRST_VISIT, self::SECOND_VISIT], [$visit($key, $createdAt), $visit($key, '2015-01-01 00:00:00')]);
+            self::assertSame([3, 3, 3, false], $visit($key, $createdAt));
+        }
+        self::assertSame([], $this->log->lines);
+    }
+
+    public function testSuccessorIsLoggedAndARestoredDateGetsItsNamesBack(): void
+    {
+        $visit = fn (string $year) => $this->boot('spatie', TenancyPackage::createTenant('acme', "$year-01-01 00:00:00"))->recordVisit();
+        self::assertSame([self::FIRST_VISIT, self::FIRST_VISIT, self::SECOND_VISIT], array_map($visit, ['2020', '2021', '2020']));
+        self::assertCount(1, preg_grep('/warning.*tenant "acme".*created_at/', $this->log->lines));
+        self::assertSame(self::SECOND_VISIT, $visit('2015'), 'a backfilled successor stays out of the deleted tenant');
+    }
+
+    public function testFutureDateDoesNotAdmitASuccessor(): void
+    {
+        $visit = fn (string $createdAt) => $this->boot('spatie', TenancyPackage::createTenant('acme', $createdAt))->recordVisit();
+        self::assertSame([self::FIRST_VISIT, self::FIRST_VISIT], [$visit('2999-01-01 00:00:00'), $visit(date('Y-m-d H:i:s', time() + 1))]);
+    }
+
+    public function testEditOfTheModelIsFollowed(): void
+    {
+        $this->boot('spatie', $this->acme)->recordVisit();
+        $this->acme->setRawAttributes(['created_at' => '2021-01-01 00:00:00'] + $this->acme->getAttributes())->setDateFormat('Y-m-d H:i:s');
+        self::assertNull($this->boot('spatie', null)->app->make('events')->until('eloquent.saving: ' . $this->acme::class, $this->acme));
+        self::assertSame(self::SECOND_VISIT, $this->boot('spatie', $this->acme)->recordVisit());
+    }
+
+    /** @dataProvider provideVariants */
+    #[DataProvider('provideVariants')]
     public function testEverythingIsRefusedUntilTheSettingIsGiven(string $variant): void
     {
         $this->boot($variant, null, null);

@@ -141,7 +141,9 @@ final class BucketLocator
     public function hasFormerLock(string $name, string $bucket): bool
     {
         $heldMs = $this->isSeparate ? $this->client->lockInfo($name, '', $bucket)['holders'][0]['held_ms'] ?? null : null;
-        return $heldMs !== null && max(microtime(true) - $heldMs / 1000, $this->tenant?->createdAt) < $this->tenancy->names($this->client)->findUpgradeTime();
+        $names = $this->tenancy->names($this->client);
+        $isOld = $heldMs !== null && microtime(true) - $heldMs / 1000 < $names->findUpgradeTime();
+        return $isOld && ($this->tenant === null || $names->identify($this->tenant)['predatesUpgrade']);
     }
 
     /**

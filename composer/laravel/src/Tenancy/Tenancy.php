@@ -12,6 +12,7 @@ use Illuminate\Console\Scheduling\Schedule;
 use Illuminate\Container\Container;
 use Illuminate\Contracts\Config\Repository as Config;
 use Illuminate\Contracts\Foundation\Application;
+use Illuminate\Database\Eloquent\Model;
 use Illuminate\Queue\Events\JobProcessing;
 
 /**
@@ -122,7 +123,8 @@ final class Tenancy
     public function names(ClientInterface $client): TenantNames
     {
         $transport = $client->getTransport();
-        return $this->names[$transport::class . $transport->socket()] ??= new TenantNames($client, RedisKeyspace::nameSessions($this->boot));
+        $warn = fn (string $message) => $this->findApplication()->make('log')->warning($message);
+        return $this->names[$transport::class . $transport->socket()] ??= new TenantNames($client, RedisKeyspace::nameSessions($this->boot), $warn);
     }
 
     /** Under Octane, each request has a clone of the application, with a configuration of its own. */
@@ -166,6 +168,19 @@ final class Tenancy
         }
     }
 
+    private function followEdit(Model $model): void
+    {
+        $column = $model->exists && $model->usesTimestamps() ? $model->getCreatedAtColumn() : null;
+        if ($column === null || !$model->isDirty($column) || !$this->hasTenants()) {
+            return;
+        }
+        // The model may be no tenant, so an outage must not fail its save. A missed edit is logged as a successor.
+        rescue(function () use ($model): void {
+            $before = new Tenant((clone $model)->setRawAttributes($model->getRawOriginal()), false);
+            $this->names($this->app->make(ClientInterface::class))->followEdit($before, new Tenant($model, false));
+        }, report: false);
+    }
+
     /** @psalm-suppress UndefinedInterfaceMethod the application is Laravel's container */
     private function watchSwitches(): void
     {
@@ -180,6 +195,8 @@ final class Tenancy
             'Stancl\Tenancy\Events\TenancyBootstrapped', 'Stancl\Tenancy\Events\EndingTenancy',
             'Spatie\Multitenancy\Events\MadeTenantCurrentEvent', JobProcessing::class,
         ], fn () => $this->findApplication()->forgetInstance(self::NEXT_TENANT));
+        // By the time of "updated", stancl's models have forgotten their original attributes.
+        $events->listen('eloquent.saving: *', fn (string $event, array $models) => $this->followEdit($models[0]));
         if ($this->app->runningInConsole()) {
             // Each run of the scheduler resolves its schedule first. A task may then leave any tenant current.
             $this->app->beforeResolving(Schedule::class, function (): void {

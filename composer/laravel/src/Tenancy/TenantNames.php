@@ -30,8 +30,11 @@ final class TenantNames
     /** Whether this Unix user may only use sessions, and so has no records. */
     private bool $isDenied = false;
 
-    /** @param string $site tells the application from others that share the daemon */
-    public function __construct(private readonly ClientInterface $client, private readonly string $site)
+    /**
+     * @param string $site tells the application from others that share the daemon
+     * @param \Closure(string): void $warn
+     */
+    public function __construct(private readonly ClientInterface $client, private readonly string $site, private readonly \Closure $warn)
     {
     }
 
@@ -50,13 +53,14 @@ final class TenantNames
      */
     public function findSuffix(Tenant $tenant, string $keyspace, string $central, \Closure $findFormerSuffix): string
     {
-        $suffix = self::toSuffix(["#$tenant->id"]);
-        $key = 'suffix:' . sha1("$tenant->id\0$keyspace");
+        ['id' => $id, 'predatesUpgrade' => $predatesUpgrade] = $this->identify($tenant);
+        $suffix = self::toSuffix(["#$id"]);
+        $key = 'suffix:' . sha1("$id\0$keyspace");
         $recorded = $this->read($key);
         if ($recorded !== null || $this->isDenied) {
             return $recorded ?? $suffix;
         }
-        $former = $tenant->createdAt <= $this->findUpgradeTime() ? $findFormerSuffix() : null;
+        $former = $predatesUpgrade ? $findFormerSuffix() : null;
         $wasApart = $former !== null && ($former !== '' || $tenant->isNamedIn($keyspace, $central));
         if ($tenant->isSwitching) {
             return $wasApart ? $former : $suffix; // the former name may still be incomplete
@@ -91,15 +95,58 @@ final class TenantNames
     public function inherit(Tenant $tenant, string $name, \Closure $flush): void
     {
         $key = 'user:' . sha1($name);
-        if ($this->read($key) === $tenant->id) {
+        ['id' => $id, 'predatesUpgrade' => $predatesUpgrade] = $this->identify($tenant);
+        if ($this->read($key) === $id) {
             return;
         }
         $records = $this->client->bucket(self::BUCKET);
         $user = $records->get($key);
-        if ($user === null ? $tenant->createdAt > $this->findUpgradeTime() : $user !== $tenant->id) {
+        if ($user === null ? !$predatesUpgrade : $user !== $id) {
             $flush();
         }
-        $records->set($key, $this->recent[$key] = $tenant->id);
+        $records->set($key, $this->recent[$key] = $id);
+    }
+
+    /**
+     * Returns who a tenant is, even if its creation time was edited. Only a successor can have been created
+     * after the latest tenant with its key, so an earlier time is a backfill. Each time keeps its identity.
+     *
+     * @return array{id: string, createdBy: int, predatesUpgrade: bool}
+     *
+     * @throws CoatcheckException if a request fails
+     */
+    public function identify(Tenant $tenant): array
+    {
+        $recorded = $this->read($this->nameIdentity($tenant->id));
+        if ($recorded !== null) {
+            return json_decode($recorded, true);
+        }
+        $latestKey = 'latest:' . sha1("$this->site\0$tenant->key");
+        unset($this->recent[$latestKey]); // a successor must not be compared with the tenant before last
+        $own = ['id' => $tenant->id, 'createdBy' => min($tenant->createdAt ?: time(), time())];
+        $first = $own + ['predatesUpgrade' => $tenant->createdAt <= $this->findUpgradeTime()];
+        $identity = json_decode($this->record($latestKey, json_encode($first)), true);
+        $isBackfill = $tenant->createdAt !== 0 && $tenant->createdAt < $identity['createdBy'];
+        if ($identity['id'] !== $tenant->id && !$isBackfill) {
+            $identity = $own + ['predatesUpgrade' => false];
+            rescue(fn () => $this->client->bucket(self::BUCKET)->set($latestKey, json_encode($identity)), report: false); // a full store keeps serving
+            ($this->warn)('coatcheck: tenant ' . json_encode($tenant->key) . " has a later created_at than before, so it is taken for a deleted one's "
+                . 'successor, and starts without sessions, cache and locks. If it is the same tenant, restore the date, and edit it through the model');
+        }
+        return json_decode($this->record($this->nameIdentity($tenant->id), json_encode($identity)), true);
+    }
+
+    /**
+     * Lets a tenant keep its identity under a new creation time. Any other model has none to keep.
+     *
+     * @throws CoatcheckException if a request fails
+     */
+    public function followEdit(Tenant $before, Tenant $after): void
+    {
+        $identity = $this->read($this->nameIdentity($before->id));
+        if ($identity !== null) {
+            $this->record($this->nameIdentity($after->id), $identity);
+        }
     }
 
     /**
@@ -110,6 +157,11 @@ final class TenantNames
     public function findUpgradeTime(): float
     {
         return (float) $this->record('since:' . sha1($this->site), sprintf('%.3F', microtime(true)));
+    }
+
+    private function nameIdentity(string $id): string
+    {
+        return 'identity:' . sha1("$this->site\0$id");
     }
 
     private function read(string $key): ?string

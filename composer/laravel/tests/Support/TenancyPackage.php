@@ -52,7 +52,7 @@ final class TenancyPackage
         };
     }
 
-    public static function createTenant(string $key, string $createdAt = '2020-01-01 00:00:00', ?string $database = null): Model
+    public static function createTenant(string $key, ?string $createdAt = '2020-01-01 00:00:00', ?string $database = null): Model
     {
         $tenant = new class extends Model {
             public $incrementing = false;

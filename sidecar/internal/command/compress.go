@@ -102,6 +102,8 @@ type ValueResponse struct {
 // ValueOf returns the string in c's response, or nil if the operation returns none.
 func ValueOf(c Command) *ValueResponse {
 	switch c := c.(type) {
+	case *Get: // spares the most frequent command the lookup of an interface
+		return &c.Response
 	case *GetVersion:
 		return &c.Response.ValueResponse
 	case *Fill:

@@ -2,6 +2,8 @@ package server
 
 import (
 	"context"
+	"slices"
+	"sync"
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 	"github.com/coatcheck/coatcheck/sidecar/internal/tenant"
@@ -38,27 +40,34 @@ func IsBatchable(c command.Command) bool {
 // round trip. Commands on the same key keep their order, even in different buckets. Nil commands
 // are skipped.
 //
-// It charges the returned values to t until the caller calls release, and stops if they do not fit
-// or a store is full. So ctx must not carry a locks.Reserver.
+// It charges the returned values to t, and stops if they do not fit or a store is full. So ctx must not
+// carry a locks.Reserver. The caller must call release once, which ends the charge and discards the outcomes.
 //
 // The caller must execute the commands that were not attempted, one at a time and in order. That
 // preserves the order per key, because the attempted commands of a key always precede its others.
 func ExecuteBatches(
 	ctx context.Context, executor command.Executor, t *tenant.Tenant, commands []command.Command,
 ) (outcomes []Outcome, release func()) {
-	b := batcher{
-		executor: executor, commands: commands, outcomes: make([]Outcome, len(commands)),
-		memory: t.NewReservation(0), maxResponseBytes: maxBatchResponseBytes,
-	}
-	if limit := t.OutputBuffer.Limit(); limit > 0 {
-		b.maxResponseBytes = min(b.maxResponseBytes, limit/batchQuotaDivisor)
-	}
+	b := newBatcher(executor, t, len(commands))
 	for _, indexes := range planBatches(commands) {
-		if !b.executeWithinLimit(ctx, indexes) {
+		members := make([]command.Command, len(indexes))
+		for k, i := range indexes {
+			members[k] = commands[i]
+		}
+		if !b.executeWithinLimit(ctx, members, func(k int) int { return indexes[k] }) {
 			break
 		}
 	}
-	return b.outcomes, b.memory.Release
+	return b.outcomes, b.release
+}
+
+// ExecuteBatch is ExecuteBatches for commands that differ only in key and value, and so form one batch.
+func ExecuteBatch(
+	ctx context.Context, executor command.Executor, t *tenant.Tenant, commands []command.Command,
+) (outcomes []Outcome, release func()) {
+	b := newBatcher(executor, t, len(commands))
+	b.executeWithinLimit(ctx, commands, func(k int) int { return k })
+	return b.outcomes, b.release
 }
 
 // planBatches returns the indexes of the commands of each batch. A batch is read-only or write-only,
@@ -111,23 +120,44 @@ func isConditionalWrite(c command.Command) bool {
 // batcher is the state of one ExecuteBatches call.
 type batcher struct {
 	executor         command.Executor
-	commands         []command.Command
 	outcomes         []Outcome
 	memory           tenant.Reservation
 	maxResponseBytes int64
 	responseBytes    int64 // size of the values read so far
 }
 
-// executeWithinLimit executes one batch. It returns false if it leaves commands to the caller, because
+// batchers retains the outcomes, which would be half of what a multi-key read allocates.
+var batchers = sync.Pool{New: func() any { return new(batcher) }}
+
+func newBatcher(executor command.Executor, t *tenant.Tenant, commands int) *batcher {
+	b := batchers.Get().(*batcher)
+	b.executor = executor
+	b.outcomes = slices.Grow(b.outcomes, commands)[:commands]
+	b.memory = t.NewReservation(0)
+	b.maxResponseBytes = maxBatchResponseBytes
+	if limit := t.OutputBuffer.Limit(); limit > 0 {
+		b.maxResponseBytes = min(b.maxResponseBytes, limit/batchQuotaDivisor)
+	}
+	return b
+}
+
+func (b *batcher) release() {
+	b.memory.Release()
+	clear(b.outcomes)
+	*b = batcher{outcomes: b.outcomes[:0]}
+	batchers.Put(b)
+}
+
+// executeWithinLimit executes one batch, whose outcomes go where indexOf says. It returns false if it leaves commands to the caller, because
 // a store was full or the response of a read-only batch does not fit in memory.
-func (b *batcher) executeWithinLimit(ctx context.Context, indexes []int) bool {
+func (b *batcher) executeWithinLimit(ctx context.Context, members []command.Command, indexOf func(int) int) bool {
 	for {
-		c := b.buildCommand(indexes, max(1, b.memory.Capacity()-b.responseBytes))
+		c := buildCommand(members, max(1, b.memory.Capacity()-b.responseBytes))
 		r, err := b.executor.Do(ctx, c)
 		total := b.responseBytes + command.ResponseSize(c, r)
 		if err != nil || r.Reason != command.ResponseTooLarge {
 			b.responseBytes = total
-			return b.recordOutcomes(indexes, c, r, err)
+			return b.recordOutcomes(len(members), indexOf, c, r, err)
 		}
 		if total > b.maxResponseBytes || b.memory.Ensure(total) != nil {
 			return false
@@ -136,11 +166,9 @@ func (b *batcher) executeWithinLimit(ctx context.Context, indexes []int) bool {
 }
 
 // buildCommand returns a batch of the given commands, or the command itself if there is only one.
-func (b *batcher) buildCommand(indexes []int, maxResponseBytes int64) command.Command {
-	members := make([]command.Command, len(indexes))
-	for k, i := range indexes {
-		members[k] = b.commands[i]
-		members[k].Head().MaxResponseBytes = maxResponseBytes
+func buildCommand(members []command.Command, maxResponseBytes int64) command.Command {
+	for _, member := range members {
+		member.Head().MaxResponseBytes = maxResponseBytes
 	}
 	if len(members) == 1 {
 		return members[0]
@@ -151,10 +179,10 @@ func (b *batcher) buildCommand(indexes []int, maxResponseBytes int64) command.Co
 
 // recordOutcomes returns false if a store was full. It rejects its part of a batch as a whole, including
 // deletes and writes that would fit by themselves, so those commands count as not attempted.
-func (b *batcher) recordOutcomes(indexes []int, c command.Command, r command.Result, err error) (hadRoom bool) {
+func (b *batcher) recordOutcomes(members int, indexOf func(int) int, c command.Command, r command.Result, err error) (hadRoom bool) {
 	hadRoom = true
 	batch, isBatch := c.(*command.Batch)
-	for k, i := range indexes {
+	for k := range members {
 		outcome := Outcome{Attempted: true, Result: r, Err: err}
 		if isBatch && batch.Response.Results != nil {
 			outcome.Result = batch.Response.Results[k]
@@ -166,7 +194,7 @@ func (b *batcher) recordOutcomes(indexes []int, c command.Command, r command.Res
 			hadRoom = false
 			continue
 		}
-		b.outcomes[i] = outcome
+		b.outcomes[indexOf(k)] = outcome
 	}
 	return hadRoom
 }

@@ -150,16 +150,16 @@ type keyCommands struct {
 	values    [][]byte // one per key if prototype is a Set; otherwise nil
 }
 
-// assign makes cmd the command for the key at index i.
-func (k *keyCommands) assign(c *conn, cmd command.Command, i int) {
-	*cmd.Head() = c.valueHeader(cmd.Op(), k.bucket, k.keys[i])
+// assign makes cmd, which is the prototype or its clone, the command for the key at index i.
+func (k *keyCommands) assign(cmd command.Command, i int) {
+	cmd.Head().Key = k.keys[i]
 	if k.values != nil {
 		cmd.(*command.Set).Value = k.values[i]
 	}
 }
 
 // nextBatch returns the commands from index first on that fit in one batch, but at least one.
-func (k *keyCommands) nextBatch(c *conn, arena *command.Arena, first int) []command.Command {
+func (k *keyCommands) nextBatch(arena *command.Arena, first int) []command.Command {
 	commands := make([]command.Command, 0, min(len(k.keys)-first, keysPerBatch))
 	size := 0
 	for i := first; i < len(k.keys) && len(commands) < keysPerBatch; i++ {
@@ -171,8 +171,7 @@ func (k *keyCommands) nextBatch(c *conn, arena *command.Arena, first int) []comm
 			break
 		}
 		cmd := arena.Clone(k.prototype)
-		command.ResetResponse(cmd)
-		k.assign(c, cmd, i)
+		k.assign(cmd, i)
 		commands = append(commands, cmd)
 	}
 	return commands
@@ -185,10 +184,12 @@ type keyVisitor func(command.Command, command.Result) error
 // executeOnKeys executes the commands, and stops at the first error. The values that visit encodes
 // count against the output buffer quota.
 func (c *conn) executeOnKeys(k keyCommands, visit keyVisitor) error {
+	*k.prototype.Head() = c.valueHeader(k.prototype.Op(), k.bucket, nil)
+	command.ResetResponse(k.prototype)
 	if len(k.keys) != 1 {
 		return c.executeOnKeysInBatches(k, visit)
 	}
-	k.assign(c, k.prototype, 0)
+	k.assign(k.prototype, 0)
 	r, err := c.completeCommand(k.prototype, server.Outcome{}, c.freeOutputBytes(len(c.Out)))
 	if err != nil {
 		return err
@@ -205,7 +206,7 @@ func (c *conn) executeOnKeysInBatches(k keyCommands, visit keyVisitor) error {
 	start := len(c.Out)
 	mayHaveExecuted := false
 	executeChunk := func(commands []command.Command, hasMore bool) error {
-		outcomes, release := server.ExecuteBatches(c.Context, c.client, c.Tenant, commands)
+		outcomes, release := server.ExecuteBatch(c.Context, c.client, c.Tenant, commands)
 		defer release()
 		mayHaveExecuted = mayHaveExecuted || slices.ContainsFunc(outcomes, func(o server.Outcome) bool {
 			return o.Err == nil || errors.Is(o.Err, command.ErrOutcomeUnknown)
@@ -230,7 +231,7 @@ func (c *conn) executeOnKeysInBatches(k keyCommands, visit keyVisitor) error {
 	defer arena.Release()
 	for next := 0; next < len(k.keys); {
 		arena.Reset()
-		commands := k.nextBatch(c, &arena, next)
+		commands := k.nextBatch(&arena, next)
 		next += len(commands)
 		err := executeChunk(commands, next < len(k.keys))
 		if err != nil && mayHaveExecuted && command.PropertiesOf(k.prototype).Mutates {

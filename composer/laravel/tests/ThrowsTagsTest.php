@@ -37,7 +37,6 @@ final class ThrowsTagsTest extends TestCase
         'FlushesLocks' => ['hasSeparateLockStore'],
         'Footprint' => ['find', 'findRecord', 'encode', 'add', 'mayHaveUsed', 'repeatOn'],
         'HandlerFactory' => ['__construct', 'endRequest'],
-        'HandlerSelector' => ['__construct', 'select'],
         'KeyPath' => ['overlapsAny', 'listParents', 'isEqualIn', 'isCovered', 'omit'],
         'KeyspaceClaims' => ['__construct', 'startDropping'],
         'LabeledGuard' => ['__construct', 'findLoginKey'],

@@ -121,7 +121,7 @@ final class CoatcheckLock extends Lock
         try {
             return $this->client->releaseLock($this->name, $this->ownerToken, $this->bucket);
         } catch (Exception $failure) {
-            if ($retryToken === null || !self::isTransient($failure)) {
+            if ($retryToken === null) {
                 throw $failure;
             }
         }
@@ -156,9 +156,6 @@ final class CoatcheckLock extends Lock
         try {
             $attempt();
         } catch (Exception $failure) {
-            if (!self::isTransient($failure)) {
-                throw $failure;
-            }
             self::retryDuringOutage($failure, $attempt);
         }
     }
@@ -266,15 +263,12 @@ final class CoatcheckLock extends Lock
     private static function retryDuringOutage(Exception $failure, \Closure $attempt): bool
     {
         $deadlineNs = hrtime(true) + self::MAX_RETRY_SECONDS * 1_000_000_000;
-        while (hrtime(true) < $deadlineNs) {
+        while (self::isTransient($failure) && hrtime(true) < $deadlineNs) {
             usleep(self::RETRY_DELAY_MICROSECONDS);
             try {
                 return $attempt($failure->isOutcomeUnknown());
             } catch (Exception $e) {
-                if (!self::isTransient($e)) {
-                    throw $e;
-                }
-                $failure = $failure->isOutcomeUnknown() ? $failure : $e;
+                $failure = self::isTransient($e) && $failure->isOutcomeUnknown() ? $failure : $e;
             }
         }
         throw $failure;

@@ -74,6 +74,9 @@ class CoatcheckSessionManager extends SessionManager
         $store = $isEncrypted
             ? new TrackedEncryptedStore($name, $handler, $this->container->make('encrypter'), null, $serialization)
             : new TrackedStore($name, $handler, null, $serialization);
-        return $store->initialize(Tenancy::separates($this->config, 'sessions') ? new HandlerSelector($handler, $createHandler) : null);
+        $selector = static function () use (&$handler, $createHandler): \SessionHandlerInterface {
+            return $handler->servesCurrentTenant() ? $handler : $handler = $createHandler();
+        };
+        return $store->initialize(Tenancy::separates($this->config, 'sessions') ? $selector : null);
     }
 }

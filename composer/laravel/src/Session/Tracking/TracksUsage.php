@@ -9,7 +9,6 @@ use Coatcheck\Laravel\Session\CoatcheckSessionHandler;
 use Coatcheck\Laravel\Session\Conflict\Difference;
 use Coatcheck\Laravel\Session\Conflict\Draft;
 use Coatcheck\Laravel\Session\Conflict\Payload;
-use Coatcheck\Laravel\Session\HandlerSelector;
 use Illuminate\Support\Arr;
 
 /**
@@ -20,8 +19,11 @@ use Illuminate\Support\Arr;
  */
 trait TracksUsage
 {
-    /** Null unless the store follows the current tenant. */
-    private ?HandlerSelector $selector = null;
+    /**
+     * Returns the current tenant's handler; null if the store does not follow the tenant. The store itself cannot
+     * be replaced, because guards, redirectors and Octane hold on to it.
+     */
+    private ?\Closure $selector = null;
 
     private Usage $usage;
     private Baseline $baseline;
@@ -29,7 +31,7 @@ trait TracksUsage
     /** Whether the store was given an ID since it last started, as it is for each request of a worker. */
     private bool $awaitsStart = true;
 
-    public function initialize(?HandlerSelector $selector): static
+    public function initialize(?\Closure $selector): static
     {
         $this->selector = $selector;
         $this->usage = Usage::unknown();
@@ -46,7 +48,7 @@ trait TracksUsage
     /** A request keeps the session that it has started. */
     public function getHandler()
     {
-        return $this->started ? $this->handler : $this->selector?->select() ?? $this->handler;
+        return $this->started ? $this->handler : $this->selector?->__invoke() ?? $this->handler;
     }
 
     public function setHandler(\SessionHandlerInterface $handler)
@@ -74,7 +76,7 @@ trait TracksUsage
     public function start()
     {
         if ($this->awaitsStart) {
-            $this->handler = $this->selector?->select() ?? $this->handler;
+            $this->handler = $this->selector?->__invoke() ?? $this->handler;
         }
         // A request that starts again can still hold any value of its first start.
         $isFirstStart = $this->awaitsStart && Payload::hasOnlyBookkeeping($this->attributes);

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"sync"
 	"testing"
+	"time"
 
 	"github.com/coatcheck/coatcheck/tests/internal/harness"
 	"github.com/coatcheck/coatcheck/tools/dev/check"
@@ -232,4 +233,60 @@ func TestPages_SurviveUpgradeAndRollback(t *testing.T) {
 	changeRelease(harness.Binary, agent)
 	changeRelease(previous.Binary, cl.servers...)
 	changeRelease(previous.Binary, agent)
+}
+
+// Each round has a new session, because the leader remembers that one has had a short waiter.
+func TestPages_ShortWaitOutlastsFinishedView(t *testing.T) {
+	check.Slow(t)
+	parallelUnlessLong(t)
+	const impatient = "ini[coatcheck.lock_wait]=0"
+	cl := startCluster(t, config{agents: 2})
+	files := newWorkerDir(t)
+	first, second := startWebHost(t, cl.agents[0], harness.Extension, files, 2), startWebHost(t, cl.agents[1], harness.Extension, files, 2)
+	for i := range 100 {
+		id := keyOfGroup(i % 4)
+		first.get(id, incrementQuery).MustBeOK(t)
+		first.get(id).MustBeOK(t)
+		if n := second.get(id, incrementQuery, impatient).MustBeOK(t).Number("n"); n != 2 {
+			t.Fatalf("the counter is %d, want 2", n)
+		}
+	}
+
+	id := keyOfGroup(0)
+	finish := first.holdPage(id)
+	if p := second.get(id, impatient); classifyWarning(p) != busy {
+		t.Errorf("a page has overtaken a running holder: %s", p)
+	}
+	(<-finish()).MustBeOK(t)
+}
+
+// The outage outlasts the lifetime that the sessions had before their views.
+func TestPages_ExtendExpiringSessionsDurably(t *testing.T) {
+	check.Slow(t)
+	parallelUnlessLong(t)
+	const lifetime = 4 * time.Second
+	cl := startCluster(t, config{agents: 1})
+	host := startWebHost(t, cl.agents[0], harness.Extension, newWorkerDir(t), 2)
+	ids := map[string]string{keyOfGroup(0): unlockedQuery, keyOfGroup(1): "ini[coatcheck.lock_lease]=2"}
+	for id, query := range ids {
+		host.get(id, incrementQuery, fmt.Sprint("ini[session.gc_maxlifetime]=", lifetime.Seconds())).MustBeOK(t)
+		host.get(id, query, "ini[session.gc_maxlifetime]=600").MustBeOK(t)
+	}
+	expiry := time.Now().Add(lifetime)
+	for _, server := range cl.servers {
+		server.Kill()
+	}
+	if commits := cl.agents[0].CountBackgroundCommits(); commits != 0 {
+		t.Errorf("%d views have not waited for a quorum", commits)
+	}
+	harness.Eventually(t, waitTimeout, "the former lifetime has ended", func() (bool, string) { return time.Now().After(expiry), "" })
+	for _, server := range cl.servers[:2] {
+		server.start()
+	}
+	for id, query := range ids {
+		cl.agents[0].callWithRetry("session.exists", "id", id)
+		if n := host.get(id).MustBeOK(t).Number("n"); n != 1 {
+			t.Errorf("%s: the next page has read %d, want 1", query, n)
+		}
+	}
 }

@@ -20,7 +20,8 @@ import (
 // The node then sends the commit, under one request ID, until a quorum has it. A leader that has
 // executed it only waits for the quorum, and its successor executes it if it was lost.
 
-// minBackgroundTimeout is for how long a commit is repeated, unless its lock has a longer lease.
+// minBackgroundTimeout is for how long a commit is repeated, unless its lock has a longer lease. It must
+// stay below command.MinBackgroundLifetime.
 const minBackgroundTimeout = 30 * time.Second
 
 // backgroundOutcome is the label of a metric.
@@ -88,7 +89,7 @@ func (ex *Executor) startBackgroundCommit(c *command.SessionCommit) bool {
 
 // touchProvisionally returns the leader's response to an unlocked touch, and has it confirmed concurrently.
 func (ex *Executor) touchProvisionally(ctx context.Context, c *command.SessionCommit) (command.Result, error) {
-	deadline := ex.deadlineOf(ctx)
+	start, deadline := ex.runtime.Now(), ex.deadlineOf(ctx)
 	c.RequestID = ex.requestIDs.acquire(ex.runtime)
 	c.Provisional = true
 	r, err := ex.executeWithRetry(ctx, c)
@@ -97,6 +98,11 @@ func (ex *Executor) touchProvisionally(ctx context.Context, c *command.SessionCo
 	c.Response.Unconfirmed = false
 	if !needsQuorum {
 		ex.requestIDs.release(&c.Header)
+		// Its client takes this for a logout, but the outage may have let the session expire.
+		if err == nil && r.Reason == command.Destroyed && ex.runtime.Now().Sub(start) >= command.BackgroundCommitTime {
+			ex.metrics.countBackground(outcomeFailed)
+			ex.warnOfCommit(c, "failed to extend a session; it has expired or was destroyed while its group had no leader")
+		}
 		return r, err
 	}
 	late := newRepetition(c)
@@ -159,21 +165,22 @@ func (ex *Executor) repeat(ctx context.Context, c command.Command) (command.Resu
 }
 
 func (ex *Executor) reportBackgroundCommit(c *command.SessionCommit, r command.Result, err error) {
-	warn := func(message string, cause ...any) {
-		ex.limitedLog.Warn(message, append([]any{"session", command.HandleOf(c.Key), "tenant", c.Keyspace.Tenant}, cause...)...)
-	}
 	switch {
 	case err != nil:
 		ex.metrics.countBackground(outcomeFailed)
-		warn("failed to commit an unchanged session; it may expire early, and stay locked until its lease ends", "error", err)
+		ex.warnOfCommit(c, "failed to commit an unchanged session; it may expire early, and stay locked until its lease ends", "error", err)
 	case r.Applied:
 		ex.metrics.countBackground(outcomeCommitted)
 	default:
 		ex.metrics.countBackground(outcomeRejected)
 		if r.Reason == command.Full { // the other reasons mean that the commit is no longer needed
-			warn("session write rejected", "reason", r.Reason.String())
+			ex.warnOfCommit(c, "session write rejected", "reason", r.Reason.String())
 		}
 	}
+}
+
+func (ex *Executor) warnOfCommit(c *command.SessionCommit, message string, cause ...any) {
+	ex.limitedLog.Warn(message, append([]any{"session", command.HandleOf(c.Key), "tenant", c.Keyspace.Tenant}, cause...)...)
 }
 
 func (ex *Executor) hasNoQuorum(shard int) bool {

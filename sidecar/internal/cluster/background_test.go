@@ -20,7 +20,7 @@ import (
 
 const (
 	visitorID = "secret-session-id"
-	pageTTL   = 60_000 // ms
+	pageTTL   = 600_000 // ms
 )
 
 // webHost is an agent in a synctest bubble, whose repetitions can be kept from the leader.
@@ -30,6 +30,7 @@ type webHost struct {
 	registry      *prometheus.Registry
 	log           *check.Log
 	isCutOff      atomic.Bool
+	reachableAt   time.Time // no commit arrives earlier
 
 	mu         sync.Mutex
 	requestIDs map[command.RequestID]bool // of all commits that the agent has tried to send
@@ -44,7 +45,7 @@ func runWebHost(t *testing.T, test func(*webHost)) {
 		for group := range membership.Groups {
 			h.agent.setLeader(group, membership.ServerID(leaderName), firstTerm)
 		}
-		h.do(h.leader, &command.SessionCommit{Header: sessionHeader(visitorID), Value: []byte("data"), TTLMillis: 1000})
+		h.do(h.leader, &command.SessionCommit{Header: sessionHeader(visitorID), Value: []byte("data"), TTLMillis: pageTTL / 2})
 		test(h)
 		h.agent.FinishBackgroundCommits(t.Context())
 	})
@@ -61,7 +62,7 @@ func (h *webHost) call(ctx context.Context, _ uint64, request []byte) ([]byte, e
 		h.mu.Lock()
 		h.requestIDs[commit.RequestID] = true
 		h.mu.Unlock()
-		if commit.KeepLongerTTL && h.isCutOff.Load() {
+		if (commit.KeepLongerTTL && h.isCutOff.Load()) || time.Now().Before(h.reachableAt) {
 			return nil, transport.ErrNotSent
 		}
 	}
@@ -77,7 +78,7 @@ func (h *webHost) do(ex *Executor, c command.Command) command.Result {
 
 func (h *webHost) open(ex *Executor, id, token string) *command.SessionOpen {
 	h.t.Helper()
-	open := &command.SessionOpen{Header: sessionHeader(id), Claim: command.Claim{Token: []byte(token), Lease: time.Minute}}
+	open := &command.SessionOpen{Header: sessionHeader(id), Claim: command.Claim{Token: []byte(token), Lease: time.Minute}, Wait: time.Minute}
 	h.do(ex, open)
 	return open
 }
@@ -200,6 +201,30 @@ func TestBackgroundCommit_DoesNotUndoLogout(t *testing.T) {
 			t.Errorf("log = %s", log)
 		}
 	})
+}
+
+func TestUnlockedTouch_AwaitsQuorumIfSessionExpiresSoon(t *testing.T) {
+	runWebHost(t, func(h *webHost) {
+		h.do(h.leader, &command.SessionCommit{Header: sessionHeader(visitorID), Value: []byte("data"), TTLMillis: minBackgroundTimeout.Milliseconds()})
+		h.do(h.agent, h.beginPage(visitorID, ""))
+		h.assertCount(outcomeCommitted, 0)
+		h.assertSession("data", pageTTL)
+	})
+}
+
+func TestUnlockedTouch_ReportsSessionLostDuringOutage(t *testing.T) {
+	for outage, failures := range map[time.Duration]int{0: 0, 2 * time.Second: 1} {
+		runWebHost(t, func(h *webHost) {
+			touch := h.beginPage(visitorID, "")
+			h.do(h.leader, &command.SessionDestroy{Header: sessionHeader(visitorID)})
+			h.reachableAt = time.Now().Add(outage)
+			h.do(h.agent, touch)
+			h.assertCount(outcomeFailed, failures)
+			if log := h.log.String(); strings.Count(log, "failed to extend a session") != failures {
+				t.Errorf("after an outage of %v, log = %q", outage, log)
+			}
+		})
+	}
 }
 
 func TestBackgroundCommit_ReleasesLockOfMissingSession(t *testing.T) {

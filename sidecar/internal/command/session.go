@@ -48,8 +48,9 @@ type SessionOpenResponse struct {
 	Label []byte `cbor:"8,keyasint,omitzero"`
 	// Ended reports that the session is missing because of EndSessions, and would still exist otherwise.
 	Ended bool `cbor:"9,keyasint,omitzero"`
-	// ExpiresAt is when the session's lifetime ends if Locked is set, and at least Result.Now. It is 0 from
-	// a leader that ignores SessionCommit.KeepLongerTTL.
+	// ExpiresAt is when the session's lifetime ends, and at least Result.Now. It is 0 unless the holder, which
+	// is another client if the status is Busy, may commit in the background. So it always is from a leader
+	// that ignores SessionCommit.KeepLongerTTL.
 	ExpiresAt int64 `cbor:"10,keyasint,omitzero"`
 }
 

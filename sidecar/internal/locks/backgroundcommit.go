@@ -8,19 +8,29 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/internal/session/phpsession"
 )
 
-// backgroundCommitTime is how long a commit may be under way after its holder has left. It allows for
-// the retries that follow a failover, but not for the election, during which no lock is granted either.
-const backgroundCommitTime = time.Second
+// lateReleaseWait is ample for a release to reach the leader. Few requests wait that long for a holder
+// that is still running, because the session's later holders then await their release.
+const lateReleaseWait = 250 * time.Millisecond
 
 // openedSession is what the grant of a session lock has told its holder.
 type openedSession struct {
-	label     []byte        // see command.SessionOpenResponse.Label
-	ttlMillis int64         // the remaining lifetime; negative if unknown
-	wait      time.Duration // the client's lock_wait, which its next request will have too
+	label     []byte // see command.SessionOpenResponse.Label
+	ttlMillis int64  // the remaining lifetime; negative if the holder must await its commit
+	exists    bool
 }
 
 func describeOpened(open *command.SessionOpen, r command.Result) openedSession {
-	return openedSession{label: open.Response.Label, ttlMillis: open.Response.ExpiresAt - r.Now, wait: open.Wait}
+	return openedSession{label: open.Response.Label, ttlMillis: open.Response.ExpiresAt - r.Now, exists: r.Found}
+}
+
+// MinWait returns how long cmd must wait after a Busy result, whatever its timeout, because the holder
+// may have ended already.
+func (l *Locker) MinWait(cmd command.Acquirer) time.Duration {
+	open, isSession := cmd.(*command.SessionOpen)
+	if isCluster := l.cfg.PollInterval > 0; isCluster && isSession && open.Response.ExpiresAt != 0 {
+		return lateReleaseWait
+	}
+	return 0
 }
 
 // checkBackground clears cmd.Background unless the commit may be acknowledged before it is executed.
@@ -32,10 +42,12 @@ func (c *Client) checkBackground(cmd *command.SessionCommit) {
 	}
 }
 
-// outlastsCommit reports whether the lock keeps the session alive until the commit arrives, and the
-// visitor's next request waits that long. Renewals do not count, because they may have failed.
+// outlastsCommit reports whether the lock lasts until the commit arrives, and the session for as long as
+// that is repeated. Renewals do not count, because they may have failed.
 func (h *heldLock) outlastsCommit() bool {
-	return h.lease-time.Since(h.acquiredAt) >= backgroundCommitTime && h.opened.wait >= backgroundCommitTime
+	held := time.Since(h.acquiredAt)
+	mayExpire := h.opened.exists && Milliseconds(max(0, h.opened.ttlMillis))-held < max(command.MinBackgroundLifetime, h.lease)
+	return h.lease-held >= command.BackgroundCommitTime && !mayExpire
 }
 
 // isOnlyExtendedBy reports whether losing cmd would cost the session nothing but lifetime. A regenerated

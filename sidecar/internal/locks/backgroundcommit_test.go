@@ -10,7 +10,7 @@ import (
 )
 
 func TestCommit_StaysInBackgroundOnlyIfLosingItIsHarmless(t *testing.T) {
-	const ttlMillis = 60_000
+	const ttlMillis = 100_000
 	type (
 		open   = command.SessionOpen
 		commit = command.SessionCommit
@@ -23,25 +23,27 @@ func TestCommit_StaysInBackgroundOnlyIfLosingItIsHarmless(t *testing.T) {
 		commit func(*commit)
 		want   bool
 	}{
-		"touch":           {want: true},
-		"same label":      {commit: func(c *commit) { c.Label = []byte("user") }, want: true},
-		"bookkeeping":     {commit: bookkeeping, want: true},
-		"renewed lease":   {commit: func(*commit) { time.Sleep(20 * time.Second) }, want: true},
-		"new and empty":   {open: func(o *open) { o.Key = []byte("new") }, commit: func(c *commit) { c.Value = []byte("a:0:{}") }, want: true},
-		"new with data":   {open: func(o *open) { o.Key = []byte("new") }, commit: func(c *commit) { c.Value = []byte("token") }},
-		"new bookkeeping": {open: func(o *open) { o.Key = []byte("new") }, commit: bookkeeping},
-		"change":          {commit: func(c *commit) { bookkeeping(c); c.Bookkeeping = false }},
-		"overwrite":       {commit: func(c *commit) { bookkeeping(c); c.OnConflict = command.ConflictOverwrite }},
-		"merge":           {commit: func(c *commit) { bookkeeping(c); c.Merge = new(command.MergeInput) }},
-		"new label":       {commit: func(c *commit) { c.Label = []byte("other") }},
-		"removed label":   {commit: func(c *commit) { c.Label = []byte{} }},
-		"regenerated ID":  {commit: func(c *commit) { c.Protect = true }},
-		"shorter TTL":     {commit: func(c *commit) { c.TTLMillis = ttlMillis / 2 }},
-		"lock retained":   {commit: func(c *commit) { c.Release = false }},
-		"no lock":         {open: func(o *open) { o.Token = nil }},
-		"short wait":      {open: func(o *open) { o.Wait = 500 * time.Millisecond }},
-		"short lease":     {open: func(o *open) { o.Lease = 500 * time.Millisecond }},
-		"end of lease":    {commit: func(*commit) { time.Sleep(29500 * time.Millisecond) }},
+		"touch":            {want: true},
+		"same label":       {commit: func(c *commit) { c.Label = []byte("user") }, want: true},
+		"bookkeeping":      {commit: bookkeeping, want: true},
+		"renewed lease":    {commit: func(*commit) { time.Sleep(20 * time.Second) }, want: true},
+		"new and empty":    {open: func(o *open) { o.Key = []byte("new") }, commit: func(c *commit) { c.Value = []byte("a:0:{}") }, want: true},
+		"new with data":    {open: func(o *open) { o.Key = []byte("new") }, commit: func(c *commit) { c.Value = []byte("token") }},
+		"new bookkeeping":  {open: func(o *open) { o.Key = []byte("new") }, commit: bookkeeping},
+		"change":           {commit: func(c *commit) { bookkeeping(c); c.Bookkeeping = false }},
+		"overwrite":        {commit: func(c *commit) { bookkeeping(c); c.OnConflict = command.ConflictOverwrite }},
+		"merge":            {commit: func(c *commit) { bookkeeping(c); c.Merge = new(command.MergeInput) }},
+		"new label":        {commit: func(c *commit) { c.Label = []byte("other") }},
+		"removed label":    {commit: func(c *commit) { c.Label = []byte{} }},
+		"regenerated ID":   {commit: func(c *commit) { c.Protect = true }},
+		"shorter TTL":      {commit: func(c *commit) { c.TTLMillis = ttlMillis / 2 }},
+		"lock retained":    {commit: func(c *commit) { c.Release = false }},
+		"no lock":          {open: func(o *open) { o.Token = nil }},
+		"short wait":       {open: func(o *open) { o.Wait = 500 * time.Millisecond }},
+		"short lease":      {open: func(o *open) { o.Lease = 500 * time.Millisecond }},
+		"expires soon":     {open: func(*open) { time.Sleep(41 * time.Second) }},
+		"expires in lease": {open: func(o *open) { o.Lease = 2 * time.Minute }},
+		"end of lease":     {commit: func(*commit) { time.Sleep(29500 * time.Millisecond) }},
 	} {
 		t.Run(name, func(t *testing.T) {
 			runWithFixture(t, nil, func(f *fixture, c *Client) {
@@ -71,6 +73,34 @@ func TestCommit_StaysInBackgroundOnlyIfLosingItIsHarmless(t *testing.T) {
 func newBackgroundTouch(open *command.SessionOpen, ttlMillis int64) *command.SessionCommit {
 	guard := command.Guard{Token: open.Token, FencingToken: open.Response.FencingToken, Revision: open.Response.Revision}
 	return &command.SessionCommit{Header: open.Header, Guard: guard, Touch: true, Release: true, Background: true, TTLMillis: ttlMillis}
+}
+
+func TestMinWait_AppliesUntilHoldersAwaitTheirRelease(t *testing.T) {
+	for name, tc := range map[string]struct{ pollInterval, holdersWait, want time.Duration }{
+		"cluster":          {time.Second, 10 * time.Second, lateReleaseWait},
+		"impatient holder": {time.Second, 0, 0},
+		"standalone":       {0, 10 * time.Second, 0},
+	} {
+		runWithFixture(t, func(cfg *Config) { cfg.PollInterval = tc.pollInterval }, func(f *fixture, c *Client) {
+			for _, want := range []time.Duration{tc.want, 0} {
+				holder, waiter := session("a"), session("b")
+				holder.Wait = tc.holdersWait
+				f.mustAcquire(c, holder)
+				r, err := c.Do(f.ctx, waiter)
+				check.Must(t, err)
+				if got := f.locker.MinWait(waiter); r.Status != command.Busy || got != want {
+					t.Errorf("%s: status = %v, MinWait = %v, want %v", name, r.Status, got, want)
+				}
+				commit := newBackgroundTouch(holder, 60_000)
+				commit.CreateIfMissing = true
+				_, err = c.Do(f.ctx, commit)
+				check.Must(t, err)
+				if commit.Background && want == 0 && tc.pollInterval > 0 {
+					t.Errorf("%s: the release may be late, but the waiter does not allow for it", name)
+				}
+			}
+		})
+	}
 }
 
 // A leader of 0.2 would let the commit shorten a lifetime that was set meanwhile.

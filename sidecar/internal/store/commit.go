@@ -97,6 +97,7 @@ func (sh *shard) writeSession(sess *session, c *command.SessionCommit) command.R
 	sess.protected = isProtected
 	expiresAt := saturatingAdd(c.Now, c.TTLMillis)
 	shortensLifetime := exists && expiresAt < sess.expiresAt
+	outlastsRepetition := exists && sess.expiresAt-c.Now >= command.MinBackgroundLifetime.Milliseconds()
 	if keepsExpiry := sess.isCopy() || (shortensLifetime && c.KeepLongerTTL); !keepsExpiry {
 		sess.expiresAt = expiresAt
 	}
@@ -127,7 +128,7 @@ func (sh *shard) writeSession(sess *session, c *command.SessionCommit) command.R
 		sh.revision = max(sh.revision, c.FencingToken) // the fencing token may predate a restart
 	}
 	c.Response.Revision = revision
-	c.Response.Unconfirmed = c.Provisional && !storesData && !shortensLifetime && importance == Disposable
+	c.Response.Unconfirmed = c.Provisional && !storesData && outlastsRepetition && !shortensLifetime && importance == Disposable
 	if c.Release && sess.holder.hasToken(c.Token) {
 		c.Response.Released = true
 		sh.setHolder(sess, nil)

@@ -129,6 +129,7 @@ func (sh *shard) restoreSession(r *record, c *command.Header) {
 	if restored.holder != nil {
 		// Waiters are not recorded, and the holder's destroy may reach this store before they poll.
 		sess.waitersUntil = restored.holder.expiresAt
+		sess.mayReleaseLate = true
 	}
 	if r.kind != recSessionMeta {
 		sh.setData(sess, slices.Clone(restored.data))

@@ -36,6 +36,8 @@ type session struct {
 	imported        bool                // the last write or touch was an import
 	dirty           bool                // data or label changed since they were last recorded
 	mergeable       bool                // see command.SessionCommit.Mergeable
+	mayReleaseLate  bool                // the holder's release may arrive after its request has ended; not recorded
+	hasShortWaiter  bool                // a request has met a holder, and would not have outwaited a late release; not recorded
 }
 
 // IndexKey implements container.Keyed.
@@ -235,6 +237,8 @@ func (sh *shard) lockAndRead(sess *session, c *command.SessionOpen) command.Resu
 		r := command.Result{Status: command.Busy}
 		if held {
 			r = sess.holder.busyResult(&c.Response.Grant)
+			sess.hasShortWaiter = sess.hasShortWaiter || c.Wait < command.BackgroundCommitTime
+			sess.reportLateRelease(c)
 		}
 		sess.addWaiter(c)
 		c.Response.FencingToken = sh.nextRevision(c.Now)
@@ -277,16 +281,26 @@ func (sh *shard) lockAndRead(sess *session, c *command.SessionOpen) command.Resu
 	sess.holder.revoked = false
 	sh.saveSession(sess, c.Now, Disposable)
 	c.Response.Locked = true
-	c.Response.ExpiresAt = c.Now
-	if r.Found {
-		c.Response.ExpiresAt = max(sess.expiresAt, c.Now)
-	}
+	// The visitor's next request will probably have the same lock_wait.
+	sess.mayReleaseLate = !sess.hasShortWaiter && c.Wait >= command.BackgroundCommitTime
+	sess.reportLateRelease(c)
 	c.Response.Label = []byte{}
 	if sess.label != nil {
 		c.Response.Label = bytesOf(sess.label.text)
 	}
 	c.Response.FencingToken = sess.holder.fencingToken
 	return r
+}
+
+// reportLateRelease tells the holder, or a request that it blocks, whether it may commit in the background.
+func (sess *session) reportLateRelease(c *command.SessionOpen) {
+	switch {
+	case !sess.mayReleaseLate:
+	case sess.data == nil:
+		c.Response.ExpiresAt = c.Now
+	default:
+		c.Response.ExpiresAt = max(sess.expiresAt, c.Now)
+	}
 }
 
 // checkFencingToken returns why a write must be refused, or NoReason. sess may be nil.

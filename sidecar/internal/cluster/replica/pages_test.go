@@ -19,7 +19,7 @@ const (
 
 func newPageOpen(id, token string) *command.SessionOpen {
 	return &command.SessionOpen{
-		Header: command.ForKey(simKeyspace, []byte(id)), Claim: command.Claim{Token: []byte(token), Lease: pageLease},
+		Header: command.ForKey(simKeyspace, []byte(id)), Claim: command.Claim{Token: []byte(token), Lease: pageLease}, Wait: time.Minute,
 	}
 }
 

@@ -163,8 +163,13 @@ func acquireOrWait[R wire.Response](c *conn, cmd command.Acquirer, waitMillis in
 	open, isSession := cmd.(*command.SessionOpen)
 	ignoresLock := isSession && open.IgnoresLock()
 	leaderless := locks.MayRetry(cmd, err) && !ignoresLock
-	if waitMillis > 0 && (leaderless || err == nil && res.Status == command.Busy) {
-		return waitForLock(c, &res, locks.Milliseconds(waitMillis), respond)
+	isBusy := err == nil && res.Status == command.Busy
+	timeout := locks.Milliseconds(max(0, waitMillis))
+	if isBusy {
+		timeout = max(timeout, c.s.locker.MinWait(cmd))
+	}
+	if timeout > 0 && (leaderless || isBusy) {
+		return waitForLock(c, &res, timeout, respond)
 	}
 	return finishAcquire(c, &res, err, respond)
 }

@@ -227,6 +227,7 @@ run_chaos() {
     COATCHECK_TEST_LONG=1 COATCHECK_TEST_AGENT=1 go_test -timeout 1h -count=1 -run TestFlood ./tests/node/flood
     COATCHECK_TEST_LONG=1 go_test -count=1 -v -run AtAMillionEntries ./tests/node/inspect
     COATCHECK_TEST_LONG=1 TEST=DefaultModeTest tests/compat/packages/run.sh laravel
+    COATCHECK_TEST_LONG=1 go_test -count=1 -run TestStarvedCPU ./tests/node/crash
     CRASH_ROUNDS=200 go_test -count=1 -v -run Kill_PreservesAcknowledgedWrites ./tests/node/crash
     CHAOS_ROUNDS=5000 go_test -count=1 -v -run Chaos_KilledAndPausedWorkers ./tests/node/php
     BOT_FLOOD=1 go_test -count=1 -v -run Bots ./tests/node/overload

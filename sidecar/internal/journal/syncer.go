@@ -22,7 +22,7 @@ type syncer struct {
 	requests    chan struct{}                 // holds at most one; never closed
 	roundDone   atomic.Pointer[chan struct{}] // closed and replaced after each attempt to sync
 	syncedBytes atomic.Uint64                 // prefix of writer.committedBytes that is on stable storage
-	round       stopwatch
+	clock       runningClock
 
 	// These are moving averages over recent syncs, written with writer.syncMu held.
 	averageDuration atomic.Int64 // each counts as at most command.MaxSyncWait, so that a stall soon fades
@@ -55,9 +55,9 @@ func (w *writer) runSyncer(ctx context.Context) {
 		case <-s.requests:
 		}
 		if s.syncedBytes.Load() < w.lastState.Load() {
-			s.round.start()
+			s.clock.start()
 			_ = w.Sync() // the waiters learn of a failure from Ready
-			s.round.stop()
+			s.clock.stop()
 		}
 		close(*s.roundDone.Swap(new(make(chan struct{}))))
 	}
@@ -79,7 +79,7 @@ func (w *writer) AwaitSync(ctx context.Context, position uint64) error {
 	}
 	// The wait may cover two syncs: the one in progress, and its own.
 	isAffordable := limit >= 2*average
-	isOverdue := max(s.round.elapsed(), w.cfg.Metrics.stall()) > command.MaxSyncWait
+	isOverdue := s.clock.sinceLastSync() > command.MaxSyncWait
 	if !isAffordable || isOverdue {
 		s.request()
 		w.reportSkippedSync()
@@ -90,7 +90,7 @@ func (w *writer) AwaitSync(ctx context.Context, position uint64) error {
 
 func (w *writer) awaitRounds(position uint64, limit time.Duration) error {
 	s := &w.syncer
-	timeout := time.After(limit)
+	deadline := s.clock.now() + limit
 	for {
 		done := *s.roundDone.Load() // before the checks, so that no round is missed
 		if s.syncedBytes.Load() >= position {
@@ -100,11 +100,14 @@ func (w *writer) awaitRounds(position uint64, limit time.Duration) error {
 			return err
 		}
 		s.request()
-		select {
-		case <-done:
-		case <-timeout:
+		left := deadline - s.clock.now()
+		if left <= 0 {
 			w.reportSkippedSync()
 			return nil
+		}
+		select {
+		case <-done:
+		case <-time.After(left):
 		}
 	}
 }

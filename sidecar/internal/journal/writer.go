@@ -296,9 +296,11 @@ func (w *writer) syncSegment() {
 	w.mu.Unlock()
 	w.syncing.Store(true)
 	defer w.syncing.Store(false)
-	start := time.Now()
-	if w.syncUnlessPoisoned(seg) {
-		w.syncer.recordSync(committed, time.Since(start))
+	start := w.syncer.clock.start()
+	isSynced := w.syncUnlessPoisoned(seg)
+	elapsed := w.syncer.clock.stop() - start
+	if isSynced {
+		w.syncer.recordSync(committed, elapsed)
 	} else {
 		w.unsynced.Store(true)
 	}

@@ -1,7 +1,9 @@
 package phpsession
 
 import (
+	"bytes"
 	"encoding/json"
+	"encoding/json/jsontext"
 	"strconv"
 	"strings"
 )
@@ -75,27 +77,28 @@ func splitJSONObject(data string) ([]entry, bool) {
 	if data == emptyJSONArray {
 		return nil, true
 	}
-	if !json.Valid([]byte(data)) {
-		return nil, false
-	}
-	decoder := json.NewDecoder(strings.NewReader(data))
-	if token, err := decoder.Token(); err != nil || token != json.Delim('{') {
+	decoder := jsontext.NewDecoder(bytes.NewBufferString(data), jsontext.AllowDuplicateNames(true), jsontext.AllowInvalidUTF8(true))
+	if token, err := decoder.ReadToken(); err != nil || token.Kind() != '{' {
 		return nil, false
 	}
 	var entries []entry
-	for decoder.More() {
+	for decoder.PeekKind() != '}' {
 		start := decoder.InputOffset()
-		token, err := decoder.Token()
-		key, isKey := token.(string)
-		if err != nil || !isKey || len(entries) == maxEntries {
+		name, err := decoder.ReadToken()
+		if err != nil || len(entries) == maxEntries {
 			return nil, false
 		}
+		key := name.String()
 		encodedKey := strings.TrimLeft(data[start:decoder.InputOffset()], ", \t\r\n")
-		var value json.RawMessage
-		if err := decoder.Decode(&value); err != nil {
+		value, err := decoder.ReadValue()
+		if err != nil {
 			return nil, false
 		}
-		entries = append(entries, entry{key: key, encodedKey: encodedKey + ":", value: string(value)})
+		end := int(decoder.InputOffset())
+		entries = append(entries, entry{key: key, encodedKey: encodedKey + ":", value: data[end-len(value) : end]})
+	}
+	if _, err := decoder.ReadToken(); err != nil || strings.Trim(data[decoder.InputOffset():], " \t\r\n") != "" {
+		return nil, false
 	}
 	return entries, true
 }

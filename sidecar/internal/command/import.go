@@ -48,6 +48,9 @@ type LabelImports struct {
 	Text     []byte `cbor:"3,keyasint,omitzero"` // the label before it was shortened
 	LabelKey string `cbor:"4,keyasint,omitzero"` // key paths
 	Format   string `cbor:"5,keyasint,omitzero"` // a phpsession.Format
+	// MaxBytes, unless it is 0, bounds the data that is examined in each shard, because a replicated group
+	// waits meanwhile. Result.Found reports that some is left, so that the command must be repeated.
+	MaxBytes int `cbor:"6,keyasint,omitzero"`
 }
 
 // Op implements Command.

@@ -5,7 +5,6 @@ import (
 	"time"
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
-	"github.com/coatcheck/coatcheck/sidecar/internal/session/phpsession"
 )
 
 // importSkewMillis absorbs the error of expiry times that are computed from a relative TTL.
@@ -47,7 +46,7 @@ func (sh *shard) importSession(sess *session, c *command.SessionImport) command.
 	}
 	sess = sh.lookupSession(&c.Header)
 	sess.imported = true
-	sh.importsUntil = max(sh.importsUntil, expiresAt)
+	sh.noteImport(sess)
 	// A destroy never shortens tombstoneUntil, so the entry outlives the source's version.
 	sess.tombstoneUntil = expiresAt
 	sh.saveSession(sess, c.Now, State)
@@ -79,39 +78,6 @@ func (sh *shard) removeImport(sess *session, c *command.SessionImport) command.R
 	sh.saveSession(sess, c.Now, State)
 	c.Response.Outcome = command.ImportRemoved
 	return command.Result{Applied: true}
-}
-
-// bytesPerVisit converts the size of the sessions that labelImports searches into visited entries, so that
-// it yields after at most about 256 KiB.
-const bytesPerVisit = 1 << 10
-
-func (s execution) labelImports(c *command.LabelImports) (r command.Result) {
-	finder := phpsession.NewFinder(phpsession.Format(c.Format), c.LabelKey, string(c.Text))
-	unlabeled := c.SessionFilter
-	unlabeled.Label = []byte{}
-	s.forEachShard(c, func(w *walker) bool {
-		if c.Now > saturatingAdd(w.importsUntil, retentionMillis) { // a locked session outlives its expiry
-			return true
-		}
-		for ks := range w.selectedKeyspaces(&unlabeled) {
-			for sess := range ks.sessions.All() {
-				if sess.imported && sess.exists(c.Now) && sess.matches(&unlabeled) {
-					w.visited += len(sess.data) / bytesPerVisit
-					if finder.Matches(stringOf(sess.data)) {
-						sess.setLabel(string(c.Label))
-						sess.dirty = true
-						w.saveSession(sess, c.Now, State)
-						r.Changed = true
-					}
-				}
-				if !w.advance() {
-					return false
-				}
-			}
-		}
-		return true
-	})
-	return r
 }
 
 // EstimateImportCost returns about the bytes that a store charges for an imported session.

@@ -103,6 +103,8 @@ type keyspace struct {
 	locked   container.Index[*session] // those with a holder, even if its lease has expired
 	locks    container.Index[*lock]
 	labels   container.Index[*label]
+
+	importIndexes []*importIndex // the least recently used first
 }
 
 // IndexKey implements container.Keyed.

@@ -1,31 +1,35 @@
 package native
 
 import (
-	"errors"
 	"fmt"
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
+	"github.com/coatcheck/coatcheck/sidecar/internal/locks"
 	"github.com/coatcheck/coatcheck/sidecar/internal/wire"
 )
 
 // This file makes a search by label find all of a user's sessions, or fail with the cause.
+
+// importStepBytes makes a step of labelImports examine about 2 MiB in all shards together.
+const importStepBytes = 8 << 10
 
 // labelImports gives the label that req asks for to the imported sessions whose data has it.
 func (c *conn) labelImports(req wire.SessionFilter, filter command.SessionFilter) error {
 	if len(req.LabelKey) == 0 {
 		return nil
 	}
-	if req.Label == nil {
-		return c.invalidRequest("label_key requires label")
+	for {
+		r, err := c.execute(&command.LabelImports{
+			Header: c.header(nil, nil), SessionFilter: filter, MaxBytes: importStepBytes,
+			Text: req.Label, LabelKey: string(req.LabelKey), Format: string(req.Format),
+		})
+		if err != nil || !r.Found {
+			return err
+		}
+		if !c.yieldAndContinue() {
+			return locks.ErrClosed
+		}
 	}
-	_, err := c.execute(&command.LabelImports{
-		Header: c.header(nil, nil), SessionFilter: filter,
-		Text: req.Label, LabelKey: string(req.LabelKey), Format: string(req.Format),
-	})
-	if errors.Is(err, command.ErrIncompatible) {
-		return nil // a server of release 0.1 can still end the labeled sessions
-	}
-	return err
 }
 
 // checkReach explains why a search by label has found nothing, if the client has no session at all in

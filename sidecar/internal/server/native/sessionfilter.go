@@ -2,6 +2,7 @@ package native
 
 import (
 	"cmp"
+	"errors"
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 	"github.com/coatcheck/coatcheck/sidecar/internal/locks"
@@ -17,6 +18,8 @@ func (c *conn) sessionFilter(req wire.SessionFilter) (command.SessionFilter, err
 		return command.SessionFilter{}, c.invalidRequest("id must not be empty")
 	case req.Label != nil && len(req.Label) == 0:
 		return command.SessionFilter{}, c.invalidRequest("label must not be empty")
+	case req.Label == nil && len(req.LabelKey) > 0:
+		return command.SessionFilter{}, c.invalidRequest("label_key requires label")
 	}
 	filter := c.sessions.Listable()
 	if req.OwnUser {
@@ -56,12 +59,17 @@ func sessionEnd(c *conn, req wire.SessionEndRequest) (wire.IntResponse, error) {
 	if err != nil {
 		return 0, err
 	}
-	if err := c.labelImports(req.SessionFilter, filter); err != nil {
-		return 0, err
-	}
 	filter.ExceptID = req.ExceptID
 	cmd := &command.EndSessions{Header: c.header(nil, req.ID), SessionFilter: filter, Cause: c.causeOf(req), By: c.unixUser()}
+	// The labeled sessions go first, because the first search of imported ones may outlast the client.
 	ended, err := session.End(c.executeChecked, cmd)
+	if len(req.LabelKey) > 0 && (err == nil || errors.Is(err, command.ErrNotDurable)) {
+		searchErr := c.labelImports(req.SessionFilter, filter)
+		command.ResetResponse(cmd)
+		imported, endErr := session.End(c.executeChecked, cmd)
+		ended += imported
+		err = cmp.Or(err, searchErr, endErr)
+	}
 	if ended > 0 || c.isCommandLine() {
 		attrs := append(describeFilter(cmd), "count", ended)
 		if err != nil {

@@ -2,44 +2,40 @@ package phpsession
 
 import "strings"
 
-// Finder looks for a string or number at key paths, which may also lead through the properties of
+// Finder looks for strings and numbers at key paths, which may also lead through the properties of
 // objects, and through strings that hold a serialized object, such as Symfony's security token.
 type Finder struct {
 	format Format
 	paths  []keyPath
-	text   string
 }
 
-// NewFinder returns a Finder for the value with the given text.
-func NewFinder(format Format, keys, text string) Finder {
-	return Finder{format: format, paths: parseKeyPaths(keys), text: text}
+// NewFinder returns a Finder for the given key paths.
+func NewFinder(format Format, keys string) Finder {
+	return Finder{format: format, paths: parseKeyPaths(keys)}
 }
 
-// Matches reports whether a session has the value at any of the paths. It is false for encrypted data
-// and unsupported formats. It does not retain data.
-func (f Finder) Matches(data string) bool {
-	mayBeEscaped := f.format == FormatJSON
-	return (mayBeEscaped || strings.Contains(data, f.text)) && f.search(data, f.format, f.paths, 0)
-}
+// Values returns the texts that a session has at the paths, which may alias data. Encrypted data and
+// unsupported formats have none.
+func (f Finder) Values(data string) []string { return appendValues(nil, data, f.format, f.paths, 0) }
 
-func (f Finder) search(value string, format Format, paths []keyPath, depth int) bool {
+func appendValues(texts []string, value string, format Format, paths []keyPath, depth int) []string {
 	if format == FormatPHPSerialize && strings.HasPrefix(value, "s:") {
 		value = format.scalarText(value)
 	}
 	c, ok := format.openContainer(value)
 	if !ok || depth == maxPathDepth {
-		return false
+		return texts
 	}
 	for _, e := range c.entries {
 		// PHP prefixes a property that is not public with its class or an asterisk, between NULs.
 		name := e.key[strings.LastIndexByte(e.key, 0)+1:]
 		declaredBy, nested := matchKey(paths, name)
-		if declaredBy != "" && format.valueFormat().scalarText(e.value) == f.text {
-			return true
+		if declaredBy != "" {
+			texts = append(texts, format.valueFormat().scalarText(e.value))
 		}
-		if len(nested) > 0 && f.search(e.value, format.valueFormat(), nested, depth+1) {
-			return true
+		if len(nested) > 0 {
+			texts = appendValues(texts, e.value, format.valueFormat(), nested, depth+1)
 		}
 	}
-	return false
+	return texts
 }

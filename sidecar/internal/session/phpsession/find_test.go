@@ -1,6 +1,9 @@
 package phpsession
 
-import "testing"
+import (
+	"slices"
+	"testing"
+)
 
 func TestFinder_MatchesOnlyTheValueAtThePath(t *testing.T) {
 	for _, c := range []struct {
@@ -21,7 +24,7 @@ func TestFinder_MatchesOnlyTheValueAtThePath(t *testing.T) {
 		{FormatPHP, "u", "u|i:42;truncated|s:9:", false},
 		{"igbinary", "u", "u|i:42;", false},
 	} {
-		if got := NewFinder(c.format, c.keys, "42").Matches(c.data); got != c.want {
+		if got := slices.Contains(NewFinder(c.format, c.keys).Values(c.data), "42"); got != c.want {
 			t.Errorf("%q in %q: got %t", c.keys, c.data, got)
 		}
 	}

@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 )
 
 // Version is written by tools/packaging/version.sh. It is a variable so that tests can link another.
@@ -113,7 +114,19 @@ func NewRoot() *cobra.Command {
 	root.SetHelpCommandGroupID(otherGroup)
 	root.SetCompletionCommandGroupID(otherGroup)
 	root.AddCommand(newExitCodes())
+	printUsage := root.UsageFunc()
+	root.SetUsageFunc(func(cmd *cobra.Command) error {
+		cmd.Flags().VisitAll(hideSwitchValues)
+		return printUsage(cmd)
+	})
 	return root
+}
+
+// hideSwitchValues drops the method by which pflag recognizes a switch, and prints [=true|false] after it.
+func hideSwitchValues(f *pflag.Flag) {
+	if f.Value.Type() == "bool" {
+		f.Value = struct{ pflag.Value }{f.Value}
+	}
 }
 
 // addGroup adds commands that the help lists under one heading, which is also the group's ID.

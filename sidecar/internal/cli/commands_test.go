@@ -177,3 +177,11 @@ func TestDocs_MentionsOnlyExistingFlags(t *testing.T) {
 		}
 	}
 }
+
+func TestHelp_ShowsSwitchesWithoutValues(t *testing.T) {
+	var out strings.Builder
+	Run([]string{"lock", "run", "--help"}, nil, &out, &out)
+	if help := out.String(); !strings.Contains(help, "--shared  ") || strings.Contains(help, "true|false") {
+		t.Error(help)
+	}
+}

@@ -16,7 +16,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/spf13/cobra"
-	"golang.org/x/sys/unix"
+	"golang.org/x/term"
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/wire"
 )
@@ -151,8 +151,8 @@ func watchOutput(cmd *cobra.Command, interval time.Duration, render func(io.Writ
 		text := b.String()
 		if f, ok := out.(*os.File); ok && isTerminal(out) {
 			lines := strings.SplitAfter(text, "\n")
-			if size, err := unix.IoctlGetWinsize(int(f.Fd()), unix.TIOCGWINSZ); err == nil && size.Row > 1 {
-				lines = lines[:min(len(lines), int(size.Row)-1)]
+			if _, rows, err := term.GetSize(int(f.Fd())); err == nil && rows > 1 {
+				lines = lines[:min(len(lines), rows-1)]
 			}
 			const home, noWrap, erase, wrap = "\x1b[H", "\x1b[?7l", "\x1b[J", "\x1b[?7h"
 			text = home + noWrap + erase + strings.Join(lines, "") + wrap
@@ -166,11 +166,7 @@ func watchOutput(cmd *cobra.Command, interval time.Duration, render func(io.Writ
 // isTerminal reports whether w is a terminal.
 func isTerminal(w io.Writer) bool {
 	f, ok := w.(*os.File)
-	if !ok {
-		return false
-	}
-	_, err := unix.IoctlGetWinsize(int(f.Fd()), unix.TIOCGWINSZ)
-	return err == nil
+	return ok && term.IsTerminal(int(f.Fd()))
 }
 
 // row is a decoded response map. Its accessors return zero values for missing fields.

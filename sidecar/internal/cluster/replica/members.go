@@ -3,8 +3,8 @@ package replica
 import (
 	"fmt"
 	"slices"
+	"uuid"
 
-	"github.com/google/uuid"
 	pb "go.etcd.io/raft/v3/raftpb"
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/membership"
@@ -165,11 +165,7 @@ func (e *Engine) planBootstrap(names []string) (m membership.Membership, founder
 	if len(withData) == 0 && e.knowsOfQuarantine() {
 		return m, 0, membership.Reject("%v", errQuarantined)
 	}
-	id, err := uuid.NewRandomFromReader(e.cfg.Random)
-	if err != nil {
-		return m, 0, fmt.Errorf("generate cluster UUID: %w", err)
-	}
-	if m, err = membership.New(id.String(), e.cfg.Replicas, servers); err != nil {
+	if m, err = membership.New(e.newUUID().String(), e.cfg.Replicas, servers); err != nil {
 		return m, 0, fmt.Errorf("%w (cluster.replicas)", err)
 	}
 	if len(withData) == 1 {
@@ -290,4 +286,12 @@ func (g *group) checkPlacement(servers []uint64, mustComplete bool) error {
 			g.index, unreachable, len(servers))
 	}
 	return nil
+}
+
+// newUUID is like uuid.NewV4, but deterministic in a simulation.
+func (e *Engine) newUUID() (id uuid.UUID) {
+	_, _ = e.cfg.Random.Read(id[:]) // never fails
+	id[6] = id[6]&0x0f | 0x40       // the version
+	id[8] = id[8]&0x3f | 0x80       // the variant
+	return id
 }

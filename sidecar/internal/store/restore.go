@@ -123,7 +123,7 @@ func (sh *shard) restoreSession(r *record, c *command.Header) {
 	sess.lastUse = restored.lastUse
 	sess.imported = restored.imported
 	if sess.imported {
-		sh.importsUntil = max(sh.importsUntil, sess.expiresAt)
+		sh.noteImport(sess)
 	}
 	sh.setHolder(sess, restored.holder)
 	if restored.holder != nil {

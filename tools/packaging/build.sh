@@ -77,7 +77,7 @@ stage_daemon() {
         install -Dm 0644 -t "$tree/usr/share/selinux/packages" tools/packaging/selinux/coatcheck.cil
     fi
     if [[ $2 != apk ]]; then
-        install -Dm 0644 -t "$tree/usr/lib/systemd/system" tools/packaging/systemd/coatcheck{.service,.socket,-backup.service,-backup.timer}
+        install -Dm 0644 -t "$tree/usr/lib/systemd/system" tools/packaging/systemd/coatcheck{.service,.socket,-backup.service,{,-first}-backup.timer}
         install -Dm 0644 tools/packaging/systemd/coatcheck.sysusers "$tree/usr/lib/sysusers.d/coatcheck.conf"
         install -Dm 0644 tools/packaging/systemd/coatcheck.tmpfiles "$tree/usr/lib/tmpfiles.d/coatcheck.conf"
     fi

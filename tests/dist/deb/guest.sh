@@ -282,7 +282,7 @@ test_backup_timer() {
     ! systemctl is-enabled --quiet coatcheck-backup.timer || die 'the installation enabled the backup timer'
     run_guide data.md '### Daily backups' 1
     systemctl is-active --quiet coatcheck-backup.timer || die 'the backup timer is not running'
-    install -d -o coatcheck -g coatcheck -m 0700 "$backups"
+    wait_until compgen -G "$backups/coatcheck-*Z.tar"
     for day in 1 2 3 4 5 6 7; do touch "$backups/coatcheck-2020010${day}T030000Z.tar"; done
     systemctl start coatcheck-backup.service || die "the backup failed: $(journalctl -q -n 20 -u coatcheck-backup.service)"
     assert_equal 'retained backups' "$(find "$backups" -type f | wc -l)" 7

@@ -84,7 +84,7 @@ func followLaravelGuide(t *testing.T, ini []string) {
 	s := startReleaseSite(t, "laravel", ini)
 	other := startOtherDaemon(t)
 	commands := harness.ReadCodeBlocks(t, guide, "## Installation", "sh", 2)
-	runShell(t, s.app, commands[0])
+	runShell(t, s.app, readRepositoryCommands(t)+commands[0])
 	env := filepath.Join(s.app, ".env")
 	writeFile(t, env, readFile(t, env)+harness.ReadCodeBlocks(t, guide, "## Installation", "ini", 1)[0])
 	status := runShell(t, s.app, commands[1])

@@ -89,7 +89,7 @@ final class NamespacePin
     }
 
     /**
-     * Lists the project's directory in each release, newest first. Releases are taken to differ in
+     * Lists the project's directory in each release, the live one and then the newest first. Releases are taken to differ in
      * the last path segment that has a digit, as in releases/12/app, or else in the last one.
      *
      * @return list<string>
@@ -102,6 +102,10 @@ final class NamespacePin
             [, $parent, $subdirectory] = $match;
         }
         $directories = self::listByAge($parent, $subdirectory);
+        $live = @realpath(dirname($parent) . "/current$subdirectory"); // after a rollback, it is not the newest
+        if ($live !== false) {
+            array_unshift($directories, $live);
+        }
         if ($subdirectory !== '') { // the digit may be a coincidence, as in /srv/web1/blue
             $directories = [...$directories, ...self::listByAge(dirname($this->projectDirectory), '')];
         }

@@ -154,6 +154,17 @@ final class StatePoolsTest extends TestCase
         self::assertSame(self::listState(), $this->visit('12', 'before'));
     }
 
+    public function testUpgradeFollowsTheReleaseThatASiteWasRolledBackTo(): void
+    {
+        TestEnvironment::skipInQuickTier();
+        $this->visitUnpinned('1', 'live');
+        $this->visitUnpinned('2', 'abandoned');
+        touch($this->locate('1'), time() - 60);
+        symlink('releases/1', dirname($this->locate('1'), 2) . '/current');
+
+        self::assertSame(self::listState(), $this->visit('3', 'live'));
+    }
+
     public function testCommandsOfANewReleaseReachTheState(): void
     {
         TestEnvironment::skipInQuickTier();

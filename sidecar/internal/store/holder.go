@@ -48,7 +48,7 @@ func (h *lockHolder) active(now int64) bool {
 
 // boundLockOverhead is the memory that the daemon uses to renew a connection-bound lock, excluding
 // the lock name.
-const boundLockOverhead = 370
+const boundLockOverhead = 420
 
 const clientInfoSize = int(unsafe.Sizeof(command.ClientInfo{}))
 

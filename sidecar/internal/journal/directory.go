@@ -3,6 +3,7 @@ package journal
 import (
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -179,6 +180,16 @@ func (d directory) recreate(name string) (fsutil.File, error) {
 		return nil, err
 	}
 	return d.open(name, os.O_WRONLY|os.O_CREATE)
+}
+
+// readAt returns up to size bytes of a file.
+func (d directory) readAt(name string, offset, size int64) ([]byte, error) {
+	f, err := d.open(name, os.O_RDONLY)
+	if err != nil {
+		return nil, err
+	}
+	defer f.Close()
+	return io.ReadAll(io.NewSectionReader(f, offset, size))
 }
 
 func (d directory) truncate(name string, size int64) error {

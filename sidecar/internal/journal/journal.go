@@ -236,6 +236,7 @@ func (j *Journal) load() error {
 		return err
 	}
 	if c.isLiveCopy {
+		c = c.withoutWatermark()
 		if err := j.adoptLiveCopy(c); err != nil {
 			return errors.Join(err, j.watermark.close())
 		}

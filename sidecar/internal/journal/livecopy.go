@@ -14,8 +14,8 @@ import (
 // A backup of the whole host reads the files one after the other, so its SYNCED may be newer than its
 // segments. That looks like lost data, but is only an earlier state, like that of any other backup.
 
-// runningName is the file that exists while a standalone daemon runs. It contains its own identity in the
-// file system, which no copy has. It is not synced, because without it a directory counts as the original.
+// runningName is the file that, while a standalone daemon runs, contains its own identity in the file system,
+// which no copy has. It is not synced, because an empty one makes a directory count as the original.
 const runningName = "RUNNING"
 
 // markRunning only logs a failure, because a daemon must run on a full disk.
@@ -43,8 +43,9 @@ func writeIdentity(f platform.File) error {
 	return err
 }
 
-// unmarkRunning reports no error, because a mark that remains affects only copies.
-func (d directory) unmarkRunning() { _ = d.Remove(runningName) }
+// unmarkRunning leaves an empty file, so that a second pass of rsync updates the copy. It reports no error,
+// because a mark that remains affects only copies.
+func (d directory) unmarkRunning() { _ = d.truncate(runningName, 0) }
 
 // isLiveCopy reports whether the directory was copied from a standalone daemon that had not stopped.
 func (d directory) isLiveCopy() (bool, error) {
@@ -64,24 +65,39 @@ func (d directory) isLiveCopy() (bool, error) {
 	return string(saved) != identity+"\n" && !d.isCluster(), err
 }
 
-// allowShorterEnd lowers the watermark of a live copy to the start of its segments. The copying program may
-// have read zeros of the padding anywhere, before the daemon overwrote them.
-func (c *fileSet) allowShorterEnd() {
+// withoutWatermark returns the files as if none of their segments had been synced.
+func (c fileSet) withoutWatermark() fileSet {
 	if _, segments, _ := c.liveFiles(); len(segments) > 0 {
 		c.synced = position{segment: segments[0]}
 	}
+	return c
 }
 
 var errIncompleteCopy = errors.New("this directory was copied while the daemon wrote a snapshot, and the copy missed a file; " +
 	"use another copy, or a file from coatcheck backup")
 
-// explainMissingFile names the cause if a live copy lacks a file.
-func (c fileSet) explainMissingFile(err error) error {
-	corruption, isCorruption := errors.AsType[*CorruptionError](err)
-	if isCorruption && c.isLiveCopy && c.dir.lacks(filepath.Base(corruption.File)) {
-		return &CorruptionError{corruption.File, 0, errIncompleteCopy}
+// replayLiveCopy accepts an end before the watermark, but no damage.
+func (c fileSet) replayLiveCopy(restore func(record []byte) error, log ClusterLog) (replayResult, error) {
+	r, err := c.withoutWatermark().replayToWatermark(restore, log)
+	if corruption, ok := errors.AsType[*CorruptionError](err); ok && c.dir.lacks(filepath.Base(corruption.File)) {
+		return r, &CorruptionError{corruption.File, 0, errIncompleteCopy}
 	}
-	return err
+	if err != nil || r.torn == nil || c.startsWithPadding(r.torn) {
+		return r, err
+	}
+	if isUnsynced := c.synced != (position{}) && !(position{r.number, r.torn.Offset}).before(c.synced); isUnsynced {
+		return r, nil
+	}
+	r.torn, err = c.classifyTornWrite(r.last, r.torn)
+	return r, err
+}
+
+// startsWithPadding reports whether a gap has zeros in place of a whole frame. The copying program has read
+// them just before the daemon wrote there, whereas a lost page begins within a frame.
+func (c fileSet) startsWithPadding(gap *CorruptionError) bool {
+	const markerAndChecksum = 6
+	start, err := c.dir.readAt(filepath.Base(gap.File), gap.Offset, markerAndChecksum)
+	return err == nil && gap.Offset >= headerSize && isPadding(start)
 }
 
 // adoptLiveCopy turns a replayed copy into a restored directory. It needs no free space, and must precede

@@ -63,7 +63,17 @@ func TestOpen_TreatsOnlyBackupsAndLiveCopiesAsStale(t *testing.T) {
 		"restore":                 {func(t *testing.T, r run) string { r.restore(t, DropCache); return r.cfg.Dir }, true},
 		"restore that keeps them": {func(t *testing.T, r run) string { r.restore(t, KeepCache); return r.cfg.Dir }, false},
 		"move":                    {func(t *testing.T, r run) string { check.Must(t, r.journal.Close()); return r.copyTo(t) }, false},
-		"kill -9":                 {func(_ *testing.T, r run) string { crash(r.journal); return r.cfg.Dir }, false},
+		"move in two passes": {func(t *testing.T, r run) string {
+			dir := r.copyTo(t)
+			check.Must(t, r.journal.Close())
+			files, err := os.ReadDir(r.cfg.Dir)
+			check.Must(t, err)
+			for _, file := range files {
+				writeFile(t, filepath.Join(dir, file.Name()), readFile(t, filepath.Join(r.cfg.Dir, file.Name())))
+			}
+			return dir
+		}, false},
+		"kill -9": {func(_ *testing.T, r run) string { crash(r.journal); return r.cfg.Dir }, false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			cfg := Config{Dir: test.prepare(t, startRunWithLocks(t)), PersistValues: true, PersistedClock: bootClock("first")}
@@ -102,6 +112,35 @@ func TestOpen_RefusesLiveCopyThatMissedAFile(t *testing.T) {
 		check.Must(t, os.Remove(filepath.Join(dir, fileName(prefix, 2))))
 		if err := openError(Config{Dir: dir}); !errors.Is(err, errIncompleteCopy) {
 			t.Errorf("without %s: Open() = %v", fileName(prefix, 2), err)
+		}
+	}
+}
+
+func TestOpen_TellsDamageOfLiveCopyFromPaddingThatWasReadEarly(t *testing.T) {
+	r := startRun(t, State)
+	gap := int(r.journal.seg.size.Load())
+	set(t, r.store, r.journal, "middle", "write")
+	gapEnd := int(r.journal.seg.size.Load())
+	set(t, r.store, r.journal, "last", "write")
+	check.Must(t, r.journal.Sync())
+	for name, test := range map[string]struct {
+		alter     func(segment []byte)
+		isDamaged bool
+	}{
+		"padding":                  {alter: func(b []byte) { clear(b[gap : gapEnd-3]) }},
+		"end within a record":      {alter: func(b []byte) { clear(b[gap+5:]) }},
+		"flipped bit":              {alter: func(b []byte) { b[gapEnd-3] ^= 1 }, isDamaged: true},
+		"zeros within a record":    {alter: func(b []byte) { clear(b[gap+5 : gapEnd-3]) }, isDamaged: true},
+		"zeros in place of header": {alter: func(b []byte) { clear(b[:gap]) }, isDamaged: true},
+	} {
+		dir := r.copyTo(t)
+		segment := readFile(t, filepath.Join(dir, firstSegment))
+		test.alter(segment)
+		writeFile(t, filepath.Join(dir, firstSegment), segment)
+		report, err := Check(dir, nil)
+		check.Must(t, err)
+		if err := openError(Config{Dir: dir}); (err != nil) != test.isDamaged || (report.Corruption != nil) != test.isDamaged {
+			t.Errorf("%s: Open() = %v, and Check found %v", name, err, report.Corruption)
 		}
 	}
 }

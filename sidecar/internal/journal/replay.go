@@ -79,9 +79,7 @@ func listFiles(dir directory, keys *Keys) (c fileSet, err error) {
 	}
 	slices.Sort(c.segments)
 	slices.Sort(c.snapshots)
-	if c.isLiveCopy, err = dir.isLiveCopy(); c.isLiveCopy {
-		c.allowShorterEnd()
-	}
+	c.isLiveCopy, err = dir.isLiveCopy()
 	return c, err
 }
 
@@ -140,8 +138,14 @@ func (c fileSet) liveFiles() (snapshot uint64, segments []uint64, corruption *Co
 // replay reads the newest snapshot and then the segments that follow it. Store records go to
 // restore, which must be safe for concurrent use. Cluster records go to log, and are an error if
 // log is nil. It stops at the first gap in the unsynced tail, and reports that in the result.
-func (c fileSet) replay(restore func(record []byte) error, log ClusterLog) (r replayResult, err error) {
-	defer func() { err = c.explainMissingFile(err) }()
+func (c fileSet) replay(restore func(record []byte) error, log ClusterLog) (replayResult, error) {
+	if c.isLiveCopy {
+		return c.replayLiveCopy(restore, log)
+	}
+	return c.replayToWatermark(restore, log)
+}
+
+func (c fileSet) replayToWatermark(restore func(record []byte) error, log ClusterLog) (r replayResult, err error) {
 	pool := newReplayPool(restore, log)
 	defer pool.close()
 	snapshot, segments, corruption := c.liveFiles()

@@ -1,16 +1,16 @@
 package journal
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
 	"os"
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/fsutil"
 )
 
-// A file that is deleted or emptied under the daemon still accepts writes, which no restart would find. Memory has
+// A file that is deleted or truncated under the daemon still accepts writes, which no restart would find. Memory has
 // all the data, so the journal recovers as it does after a failed fsync: by a snapshot.
 
 // directoryState is what checkFiles has found.
@@ -45,7 +45,7 @@ func (j *Journal) checkFiles() directoryState {
 	if name == "" {
 		return directoryIntact
 	}
-	j.poison(fmt.Errorf("%s was deleted or emptied; writing the data in memory to a snapshot", j.dir.path(name)))
+	j.poison(fmt.Errorf("%s was deleted or truncated; writing the data in memory to a snapshot", j.dir.path(name)))
 	return directoryIncomplete
 }
 
@@ -75,13 +75,21 @@ func (j *Journal) findMissingData() string {
 	active := j.seg
 	j.mu.Unlock()
 	snapshot := j.compactor.snapshotNumber
-	if name := fileName(snapshotPrefix, snapshot); snapshot > 0 && j.dir.lacksHeader(name) {
+	if j.compactor.witnesses == nil || j.compactor.witnessedSnapshot != snapshot {
+		j.compactor.witnesses = make(map[string]witness)
+		j.compactor.witnessedSnapshot = snapshot
+	}
+	if name := fileName(snapshotPrefix, snapshot); snapshot > 0 && j.isTruncated(name, snapshotMagic, j.dir.sizeOf(name)) {
 		return name
 	}
 	// Until a segment is active, replay may have left out the ones before it.
 	for number := max(1, snapshot); active.isCreated() && number <= active.number; number++ {
 		name := fileName(segmentPrefix, number)
-		if j.dir.lacksHeader(name) || number == active.number && j.dir.hasLost(name, active.file) {
+		end := j.dir.sizeOf(name)
+		if number == active.number {
+			end = active.size.Load() // padding follows
+		}
+		if j.isTruncated(name, segmentMagic, end) || number == active.number && j.dir.hasLost(name, active.file) {
 			return name
 		}
 	}
@@ -94,16 +102,40 @@ func (d directory) lacks(name string) bool {
 	return errors.Is(err, fs.ErrNotExist)
 }
 
-// lacksHeader is like lacks, but also reports a file that was emptied. Later writes leave zeros at its start.
-func (d directory) lacksHeader(name string) bool {
-	f, err := d.open(name, os.O_RDONLY)
-	if err != nil {
-		return errors.Is(err, fs.ErrNotExist)
+// witness is a sample of a file's data. Writes after a truncation restore the size, but leave zeros in between.
+type witness struct {
+	offset int64
+	data   []byte
+}
+
+const witnessBytes = 256
+
+// isTruncated reports whether a file is certainly gone, or has lost data that it had at the previous call, or
+// that it must have now, up to end.
+func (j *Journal) isTruncated(name, magic string, end int64) bool {
+	previous := j.compactor.witnesses[name]
+	for _, w := range []witness{{0, []byte(magic[:len(magic)-1])}, previous} { // the version may be older
+		data, err := j.dir.readAt(name, w.offset, int64(len(w.data)))
+		if err != nil || !bytes.Equal(data, w.data) {
+			return err == nil || errors.Is(err, fs.ErrNotExist)
+		}
 	}
-	defer f.Close()
-	var first [1]byte
-	_, err = f.Read(first[:])
-	return errors.Is(err, io.EOF) || err == nil && first[0] == 0
+	if end <= previous.offset+int64(len(previous.data)) {
+		return false
+	}
+	offset := max(0, end-witnessBytes)
+	data, err := j.dir.readAt(name, offset, end-offset)
+	j.compactor.witnesses[name] = witness{offset, data}
+	return err == nil && int64(len(data)) < end-offset
+}
+
+// sizeOf returns 0 if it is unknown.
+func (d directory) sizeOf(name string) int64 {
+	info, err := d.Lstat(name)
+	if err != nil {
+		return 0
+	}
+	return info.Size()
 }
 
 // hasLost reports whether an open file certainly no longer has its name.

@@ -39,9 +39,9 @@ lock's name and COATCHECK_FENCING_TOKEN to a number that increases with every
 grant, which a database can use to reject writes from stale holders. INT, TERM,
 HUP, QUIT, USR1, USR2 and WINCH are forwarded to COMMAND.
 
-As with flock, the lock lasts until COMMAND and all processes that it has started
-have exited. If it starts a service, pass --close. If this process dies, even
-from SIGKILL, COMMAND receives SIGTERM.
+As with flock, the lock lasts until all processes that have inherited it from
+COMMAND have exited. If COMMAND starts a service, pass --close. If this process
+dies, even from SIGKILL, COMMAND receives SIGTERM.
 
 The lock is lost if an operator revokes it, if the daemon is unresponsive for a
 full lease, or if the daemon restarts without persistence. COMMAND then receives

@@ -68,8 +68,17 @@ func (s execution) mergeAndCommit(c *command.SessionCommit) command.Result {
 // mayOverwrite decides between two conflicting writes, of which one stays whole. Taking even a removal
 // from the other could leave one user's name beside another's second factor.
 func mayOverwrite(c *command.SessionCommit, stored *command.ConcurrentWrite, overlap phpsession.Overlap) bool {
+	if c.Merge.TimedOut && logsOut(c, stored) {
+		return true
+	}
 	mayUndoLogout := overlap.Revives && c.Merge.LabelKey == "" && c.Label == nil
 	return stored.HoldsLock && !overlap.StoredHasMore() && !mayUndoLogout && !undoesLabelChange(c, stored)
+}
+
+// logsOut reports whether the commit removes a label that the concurrent write has left as it was.
+func logsOut(c *command.SessionCommit, stored *command.ConcurrentWrite) bool {
+	hasNoLabel := c.Label != nil && len(c.Label) == 0
+	return hasNoLabel && stored.Label != "" && stored.Label == string(c.Merge.BaseLabel)
 }
 
 // currentPeriod returns the Unix times that count as current for a client that holds the lock, or has

@@ -91,3 +91,21 @@ func TestSlowHolder_GivesWayToLoginInEncryptedSession(t *testing.T) {
 	holder.MustFail("refused", "conflict", "session.commit", "id", "a", "token", "t", "fencing_token", harness.Field(t, opened, "fencing_token"),
 		"data", "\x02", "label", "", "ttl_ms", 600_000, "on_conflict", "merge", "base", "", "format", "php", "base_label", harness.Field(t, opened, "label"))
 }
+
+func TestLockTimeout_LogoutWinsAgainstHolderThatSavedFirst(t *testing.T) {
+	d := harness.StartDaemon(t, "")
+	const base = "user|i:7;views|i:1;"
+	d.MustCall("session.commit", "id", "a", "data", base, "label", "7", "ttl_ms", 600_000)
+	read := d.MustCall("session.open", "id", "a", "token", "t")
+	d.MustCall("session.commit", "id", "a", "token", "t", "fencing_token", harness.Field(t, read, "fencing_token"),
+		"data", "user|i:7;views|i:2;", "label", "7", "ttl_ms", 600_000)
+	waiter := []any{
+		"id", "a", "revision", harness.Field(t, read, "revision"), "ttl_ms", 600_000, "on_conflict", "merge_after_timeout",
+		"base", base, "format", "php", "base_label", "7", "label_key", "user",
+	}
+	d.Dial("s").MustFail("refused", "conflict", "session.commit", append(waiter, "data", base+"cart|i:1;", "label", "7")...)
+	d.MustCall("session.commit", append(waiter, "data", "views|i:1;", "label", "")...)
+	if data := harness.Field(t, d.MustCall("session.open", "id", "a", "token", "t"), "data"); fmt.Sprintf("%s", data) != "views|i:1;" {
+		t.Errorf("the session is %q, want the logout's", data)
+	}
+}

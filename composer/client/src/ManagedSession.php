@@ -74,6 +74,7 @@ final class ManagedSession
     ) {
         $this->pid = Process::id();
         $this->isSuccessor = RequestContext::$hasReadSession;
+        class_exists(SessionWrite::class); // the final write may lack the memory or the autoloader for this
     }
 
     /** Returns the result of the last open(), or null if that failed. */

@@ -135,12 +135,10 @@ sockets that cannot be created.`,
 		Args:    cobra.MaximumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			file := append(args, defaultConfigFile())[0]
-			if daemonPID == 0 && os.Geteuid() == 0 {
-				if err := becomeServiceUser(file); err != nil {
-					return wrapFailure(err)
-				}
-			}
 			cfg, warnings, err := config.Load(file, os.Environ(), nil)
+			if err == nil && daemonPID == 0 && os.Geteuid() == 0 {
+				err = becomeServiceUser(file, cfg)
+			}
 			if err != nil {
 				return wrapFailure(err)
 			}
@@ -162,8 +160,9 @@ sockets that cannot be created.`,
 	return cmd
 }
 
-func becomeServiceUser(file string) error {
-	cfg, _, err := config.Load(file, os.Environ(), nil)
+// becomeServiceUser fails unless that user can read the file. A pipe has been read already.
+func becomeServiceUser(file string, cfg config.Config) error {
+	info, err := os.Stat(file)
 	if err != nil {
 		return err
 	}
@@ -171,5 +170,9 @@ func becomeServiceUser(file string) error {
 	if err != nil || user.UID == 0 {
 		return err
 	}
-	return user.Become()
+	if err := user.Become(); err != nil || !info.Mode().IsRegular() {
+		return err
+	}
+	_, err = os.ReadFile(file)
+	return err
 }

@@ -36,4 +36,4 @@ echo count($declared), ' functions, ', count((new ReflectionExtension('coatcheck
 ?>
 --EXPECT--
 
-46 functions, 10 classes
+47 functions, 10 classes

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"math/rand/v2"
 	"strings"
 	"sync/atomic"
@@ -218,10 +219,14 @@ func TestState_ReportsFailedSync(t *testing.T) {
 		f := newStateFixture(t)
 		f.disk.SetHook(func(op faultfs.Op) error {
 			if op.Kind == faultfs.Sync {
+				f.journal.stopSyncer() // endless rounds would keep the fake clock from advancing
 				return syscall.EIO
 			}
 			return nil
 		})
+		// A waiter that misses the failure must return, so that the test fails instead of hanging.
+		release := time.AfterFunc(time.Minute, func() { f.journal.syncer.syncedBytes.Store(math.MaxUint64) })
+		defer release.Stop()
 		if _, err := f.local.Do(t.Context(), setCommand("k", "v")); !errors.Is(err, command.ErrNotDurable) {
 			t.Errorf("error = %v, want ErrNotDurable", err)
 		}

@@ -53,11 +53,6 @@ linters:
         - name: var-naming
   exclusions:
     presets: [std-error-handling]
-    # These files predate the pass with the tag portable.
-    paths:
-      - sidecar/internal/app/portable_test\.go
-      - sidecar/internal/nearcache/shared_portable\.go
-      - sidecar/internal/platform/(darwin_test|portable)\.go
     rules:
       # Tests may ignore cleanup errors and call helpers with constant arguments.
       - path: _test\.go

@@ -39,13 +39,18 @@ func forEachRelease(t *testing.T, test func(t *testing.T, f folder)) {
 	t.Helper()
 	harness.SkipAgentRun(t, "the samples are data directories")
 	t.Parallel()
+	for _, path := range listFolders(t) {
+		t.Run(filepath.Base(path), func(t *testing.T) { test(t, folder(path)) })
+	}
+}
+
+func listFolders(t *testing.T) []string {
+	t.Helper()
 	folders, err := filepath.Glob(filepath.Join(harness.Root, "tests/compat/releases/testdata/[0-9]*"))
 	if err != nil || len(folders) == 0 {
 		t.Fatalf("no samples: %v", err)
 	}
-	for _, path := range folders {
-		t.Run(filepath.Base(path), func(t *testing.T) { test(t, folder(path)) })
-	}
+	return folders
 }
 
 // pack stores files of dir as a sample.

@@ -24,11 +24,17 @@ func TestClients_WorkWithOtherRelease(t *testing.T) {
 			d.Binary = test.daemon.Binary
 			d.Start()
 			site := newSite(t, d)
-			var want map[string]observations
-			folder("testdata/0.1.0").readJSON(t, "packages", &want)
+			seen := make(map[string]observations)
 			for _, name := range packages {
 				site.run(test.writer, name, "write")
-				site.run(test.reader, name, "read").verify(t, name, want[name])
+				seen[name] = site.run(test.reader, name, "read")
+			}
+			for _, path := range listFolders(t) { // each release adds to what the clients must read
+				var want map[string]observations
+				folder(path).readJSON(t, "packages", &want)
+				for _, name := range packages {
+					seen[name].verify(t, name, want[name])
+				}
 			}
 		})
 	}

@@ -4,7 +4,6 @@ declare(strict_types=1);
 
 namespace Coatcheck\Client;
 
-use Coatcheck\Client\Transport\Protocol;
 use Coatcheck\Exception as CoatcheckException;
 
 /**
@@ -37,7 +36,7 @@ final class InspectionCommands
     public function scanBuckets(string $prefix, int $limit = 10): array
     {
         try {
-            $rows = Protocol::supports($this->client->getTransport(), Protocol::SINCE_0_2) ? $this->client->call('kv.buckets') : [];
+            $rows = $this->client->call('kv.buckets');
         } catch (CoatcheckException) {
             return []; // the rest of the status is still of use
         }

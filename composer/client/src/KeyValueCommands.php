@@ -52,8 +52,6 @@ trait KeyValueCommands
             }
         } catch (\ValueError $error) {
             throw new InvalidArgumentException("kv.mget: {$error->getMessage()}", 0, $error);
-        } catch (TooLargeException) {
-            // Extension 0.1 does not split a request.
         }
         return array_combine($keys, array_merge(...$this->callInChunks('kv.mget', $keys)));
     }

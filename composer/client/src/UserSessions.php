@@ -5,7 +5,6 @@ declare(strict_types=1);
 namespace Coatcheck\Client;
 
 use Coatcheck\Client\Migration\Stage;
-use Coatcheck\Client\Transport\Protocol;
 use Coatcheck\Exception as CoatcheckException;
 use Coatcheck\RefusedException;
 
@@ -132,7 +131,7 @@ final class UserSessions
      */
     private function search(string $method, array $params = []): mixed
     {
-        if ($this->labelKey !== '' && Protocol::supports($this->client->getTransport(), Protocol::SINCE_0_2)) {
+        if ($this->labelKey !== '') {
             $params += ['label_key' => $this->labelKey, 'format' => $this->format ?? (string) ini_get('session.serialize_handler')];
         }
         try {

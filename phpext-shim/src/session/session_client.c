@@ -439,7 +439,7 @@ static void coat_put_commit(coat_buffer *out, const coat_session *session, const
 		coat_put_string(out, "format", format, strlen(format));
 		coat_put_string(out, "merge_keys", session->settings.merge_keys, strlen(session->settings.merge_keys));
 		coat_put_string(out, "label_key", session->settings.label_key, strlen(session->settings.label_key));
-		if (session->has_base_label && coat_connection_get(session->settings.socket)->minor_version >= 1) {
+		if (session->has_base_label) {
 			coat_put_string(out, "base_label", session->base_label, session->base_label_length);
 		}
 	}

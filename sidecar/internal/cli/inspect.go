@@ -11,7 +11,6 @@ import (
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/session/phpsession"
 	"github.com/coatcheck/coatcheck/sidecar/internal/status"
-	"github.com/coatcheck/coatcheck/sidecar/internal/survey"
 	"github.com/coatcheck/coatcheck/sidecar/internal/wire"
 )
 
@@ -63,8 +62,6 @@ func describeHistory(h wire.ServerHistory) string {
 		name = "server " + quoteIfNeeded(h.Name)
 	}
 	switch {
-	case h.Absence == string(survey.Older):
-		return name + " runs an older release, so its part of the history is missing"
 	case h.Absence != "":
 		return name + " did not respond, so its part of the history is missing"
 	case h.CompleteSince > h.StartedAt:

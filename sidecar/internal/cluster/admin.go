@@ -36,7 +36,7 @@ type Status struct {
 type Agent struct {
 	ID   uint64 `cbor:"1,keyasint"`
 	Name string `cbor:"2,keyasint"`
-	// Version is empty in the view of a server of release 0.1.
+	// Version is empty if the agent has disconnected meanwhile.
 	Version string `cbor:"3,keyasint,omitempty"`
 }
 

@@ -75,9 +75,6 @@ func (n *Node) gatherSurvey(ctx context.Context, q survey.Query) []survey.Respon
 
 // fetchSurvey returns at least one response, or the reason why there is none.
 func (n *Node) fetchSurvey(ctx context.Context, node uint64, request surveyRequest) (responses []survey.Response, _ survey.Absence) {
-	if n.peers.VersionOf(node) == transport.FirstRelease {
-		return nil, survey.Older
-	}
 	encoded, err := n.call(ctx, node, command.AppendCBOR([]byte{requestSurvey}, &request))
 	if err == nil {
 		_, err = decodeMessage(encoded, &responses)

@@ -240,10 +240,8 @@ func (i *Import) propagateDeletion(ctx context.Context, id string, outcomes Tall
 
 func (i *Import) send(ctx context.Context, id string, namesAndValues ...any) (Outcome, error) {
 	params := append(wire.Fields("id", id, "prefix", i.Prefix), wire.Fields(namesAndValues...)...)
-	if i.To.MinorVersion() > 0 {
-		params = append(params, wire.Fields("defer_sync", true)...)
-		i.hasDeferredSync = true
-	}
+	params = append(params, wire.Fields("defer_sync", true)...)
+	i.hasDeferredSync = true
 	delete(i.sent, id) // if the request fails, the daemon may have either version
 	var result wire.TextResponse
 	if err := i.To.CallInto(ctx, "session.import", params, &result); err != nil {

@@ -28,11 +28,8 @@ type Query struct {
 // Absence is the reason why a node has not responded.
 type Absence string
 
-// The absences.
-const (
-	Silent Absence = "silent" // it is down or unreachable
-	Older  Absence = "older"  // its release has no surveys
-)
+// Silent means that the node is down or unreachable.
+const Silent Absence = "silent"
 
 // Response is what one node knows.
 type Response struct {

@@ -71,8 +71,7 @@ final class ExtensionTransport implements VersionedTransportInterface
         if (Coroutine::isRunning()) {
             return $this->getCoroutineTransport()->minorVersion();
         }
-        // The extension is upgraded apart from this package, and that of 0.1 discards the number.
-        return function_exists('coatcheck_minor_version') ? coatcheck_minor_version($this->socket) : 0;
+        return coatcheck_minor_version($this->socket);
     }
 
     public function socket(): string

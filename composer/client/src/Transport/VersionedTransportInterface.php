@@ -6,7 +6,7 @@ namespace Coatcheck\Client\Transport;
 
 use Coatcheck\Exception as CoatcheckException;
 
-/** A transport that knows which parameters its daemon accepts. Any other gets only those of 0.1. */
+/** A transport that knows which parameters its daemon accepts. Any other gets only those of 0.2. */
 interface VersionedTransportInterface extends TransportInterface
 {
     /**

@@ -43,6 +43,6 @@ final class CoatcheckAdapter extends AbstractAdapter implements PruneableInterfa
     ) {
         parent::__construct($namespace, $defaultLifetime);
         $this->init($client, $bucket, $namespace, $marshaller, $evictable, $pin);
-        $this->rateLimitTransport = $holdsRateLimits ? $client->getTransport() : null;
+        $this->holdsRateLimits = $holdsRateLimits;
     }
 }

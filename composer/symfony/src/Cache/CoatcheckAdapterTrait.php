@@ -7,8 +7,6 @@ namespace Coatcheck\Symfony\Cache;
 use Coatcheck\Client\Client;
 use Coatcheck\Client\ClientInterface;
 use Coatcheck\Client\KeyValueInterface;
-use Coatcheck\Client\Transport\Protocol;
-use Coatcheck\Client\Transport\TransportInterface;
 use Coatcheck\Exception as CoatcheckException;
 use Symfony\Component\Cache\Adapter\TagAwareAdapterInterface;
 use Symfony\Component\Cache\CacheItem;
@@ -36,8 +34,7 @@ trait CoatcheckAdapterTrait
      */
     private ?\Closure $recordPin = null;
 
-    /** Null unless the items are a rate limiter's. */
-    private ?TransportInterface $rateLimitTransport = null;
+    private bool $holdsRateLimits = false;
 
     /**
      * @param array<mixed> $options see Client::connect()
@@ -154,7 +151,7 @@ trait CoatcheckAdapterTrait
         $marshalled = $this->marshaller->marshall($values, $failed);
         // A lifetime beyond the protocol's range, which is 31,000 years, means no expiry.
         $ttl = $lifetime > 0 && $lifetime <= 1e12 ? $lifetime : null;
-        if ($ttl !== null && $this->rateLimitTransport !== null && Protocol::supports($this->rateLimitTransport, Protocol::SINCE_0_2)) {
+        if ($ttl !== null && $this->holdsRateLimits) {
             foreach ($marshalled as $id => $value) {
                 $this->items->call('kv.set', ['key' => (string) $id, 'value' => $value, 'ttl_ms' => $ttl * 1000, 'bookkeeping' => true]);
             }

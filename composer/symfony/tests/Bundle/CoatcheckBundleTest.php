@@ -194,7 +194,7 @@ final class CoatcheckBundleTest extends TestCase
             'cache' => ['app' => 'cache.adapter.coatcheck', 'pools' => ['short_lived' => [], 'secondary' => []]],
             'rate_limiter' => ['default' => $limiter, 'own' => $limiter + ['cache_pool' => 'cache.app']],
         ]);
-        $isMarked = static fn (object $pool) => (fn () => $this->rateLimitTransport !== null)->call($pool);
+        $isMarked = static fn (object $pool) => (fn () => $this->holdsRateLimits)->call($pool);
         foreach (['default', 'own'] as $name) {
             $factory = $container->get("test.limiter.$name");
             $storage = (fn () => $this->storage)->call($factory);

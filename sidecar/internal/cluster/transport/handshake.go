@@ -34,16 +34,13 @@ type greeting struct {
 	SaysGoodbye bool `json:"says_goodbye,omitempty"`
 }
 
-// FirstRelease is the version of the nodes that state none.
-const FirstRelease = "0.1.0"
-
 // VersionOf returns the release of this node or of a connected one, and otherwise the empty string.
 func (c *Cluster) VersionOf(id uint64) string {
 	if id == c.self.ID {
 		return c.cfg.Version
 	}
 	if co := c.connTo(id); co != nil {
-		return cmp.Or(co.peer.Version, FirstRelease)
+		return co.peer.Version
 	}
 	return ""
 }

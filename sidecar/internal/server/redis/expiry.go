@@ -124,11 +124,9 @@ func replyExpireTime(unit time.Duration) func(*conn, *call) {
 			replyWithoutExpiry(c, req)
 			return
 		}
-		now := time.Now().UnixMilli()
-		if r.ExpiresAt != 0 { // the store's own time is exact, unless its clock is not the wall clock
-			storeNow := r.ExpiresAt - r.TTLMillis
-			now = storeNow - clock.Skew(storeNow, now)
-		}
+		// The store's own time is exact, unless its clock is not the wall clock.
+		storeNow := r.ExpiresAt - r.TTLMillis
+		now := storeNow - clock.Skew(storeNow, time.Now().UnixMilli())
 		at := now + min(r.TTLMillis, math.MaxInt64-now)
 		c.w.int(at/ms + (at%ms+ms/2)/ms)
 	}

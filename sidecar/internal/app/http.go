@@ -7,8 +7,10 @@ import (
 	"net/http"
 	"time"
 
+	"github.com/coatcheck/coatcheck/sidecar/internal/doctor"
 	"github.com/coatcheck/coatcheck/sidecar/internal/server"
 	"github.com/coatcheck/coatcheck/sidecar/internal/server/admin"
+	"github.com/coatcheck/coatcheck/sidecar/internal/status"
 )
 
 func (f *frontend) startAdmin() error {
@@ -30,10 +32,18 @@ func (f *frontend) startAdmin() error {
 		SafeToStop: f.backend.checkSafeToStop,
 		Status:     f.reporter.report,
 		Survey:     f.backend.survey,
+		Problems:   listPageProblems,
 		Token:      token,
 		Log:        f.log,
 	})
 	return f.serveAdmin(handler)
+}
+
+func listPageProblems(report status.Report) (problems []admin.Problem) {
+	for _, f := range doctor.ListProblems(report) {
+		problems = append(problems, admin.Problem{IsFailure: f.Status == doctor.Failed, Message: f.Message, Fix: f.Fix})
+	}
+	return problems
 }
 
 // stopTimeout bounds each draining step of Stop, such as HTTP shutdown and leadership transfer.

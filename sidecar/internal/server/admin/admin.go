@@ -37,6 +37,7 @@ type Config struct {
 	SafeToStop func() error // returns nil if no quorum depends on the daemon
 	Status     func(context.Context, status.Query) status.Report
 	Survey     func(context.Context, survey.Query) []survey.Response
+	Problems   func(status.Report) []Problem // for the status page, most severe first
 	// Token authenticates TCP requests. It may be empty only for a loopback or Unix listener.
 	Token string
 	Log   *slog.Logger

@@ -44,8 +44,9 @@ func newFixture(t *testing.T) *fixture {
 	reg.MustRegister(prometheus.NewCounterFunc(prometheus.CounterOpts{Name: "coatcheck_test_total", Help: "h"}, func() float64 { return 7 }))
 	f.cfg = Config{
 		Executor: f, Metrics: reg, Log: slog.New(slog.DiscardHandler), Status: f.report,
-		Survey: func(context.Context, survey.Query) []survey.Response { return nil },
-		Ready:  func() error { return f.readyErr },
+		Survey:   func(context.Context, survey.Query) []survey.Response { return nil },
+		Ready:    func() error { return f.readyErr },
+		Problems: func(status.Report) []Problem { return nil },
 	}
 	f.h = New(f.cfg)
 	return f
@@ -233,6 +234,20 @@ func TestAuthenticate_PreventsDNSRebinding(t *testing.T) {
 		}
 		if code := send(host, &net.UnixAddr{Net: "unix", Name: "/run/admin"}); code != http.StatusOK {
 			t.Errorf("%s on a Unix socket: %d", host, code)
+		}
+	}
+}
+
+func TestStatusPage_ListsProblems(t *testing.T) {
+	f := newFixture(t)
+	f.cfg.Problems = func(status.Report) []Problem {
+		return []Problem{{IsFailure: true, Message: "the disk is full", Fix: "Run `df`."}, {Message: "a server is down"}}
+	}
+	f.h = New(f.cfg)
+	_, page := f.request("GET", "/")
+	for _, want := range []string{"Failure: the disk is full.</strong> Run <code>df</code>.", "Warning: a server is down."} {
+		if !strings.Contains(page, want) {
+			t.Errorf("the page lacks %q: %s", want, page)
 		}
 	}
 }

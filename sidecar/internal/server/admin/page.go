@@ -12,7 +12,6 @@ import (
 	"strings"
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
-	"github.com/coatcheck/coatcheck/sidecar/internal/doctor"
 	"github.com/coatcheck/coatcheck/sidecar/internal/locks"
 	"github.com/coatcheck/coatcheck/sidecar/internal/status"
 	"github.com/coatcheck/coatcheck/sidecar/internal/survey"
@@ -37,10 +36,17 @@ var templates = template.Must(template.New("").Funcs(template.FuncMap{
 	"bar":      renderBar,
 }).ParseFS(web, "web/status.html"))
 
+// Problem is something that needs an operator's attention.
+type Problem struct {
+	IsFailure bool // otherwise, it is a warning
+	Message   string
+	Fix       string // has commands between backticks
+}
+
 // statusPage is the data for the status template.
 type statusPage struct {
 	status.Report
-	Problems   []doctor.Finding
+	Problems   []Problem
 	Notice     string
 	CanRelease bool
 }
@@ -118,7 +124,7 @@ const (
 func (s *server) handleStatusPage(w http.ResponseWriter, r *http.Request) {
 	report := s.cfg.Status(r.Context(), status.Query{Members: true, Details: true, Contention: true})
 	s.render(w, "status", &statusPage{
-		Report: report, Problems: doctor.ListProblems(report), Notice: consumeNotice(w, r), CanRelease: s.isOperator(r),
+		Report: report, Problems: s.cfg.Problems(report), Notice: consumeNotice(w, r), CanRelease: s.isOperator(r),
 	})
 }
 

@@ -13,4 +13,9 @@ final class CacheIdentity
     public function __construct(public readonly string $name, public readonly ?string $store)
     {
     }
+
+    public function is(string $name, ?string $store): bool
+    {
+        return $this->name === $name && $this->store === $store;
+    }
 }

@@ -21,6 +21,9 @@ final class Connection
     /** Longer group names are hashed, because a bucket name has at most 255 bytes. */
     private const MAX_GROUP_BYTES = 128;
 
+    /** How long a command reads from the cache before it looks for a mark again. */
+    private const REVALIDATION_NANOSECONDS = 1e9;
+
     /** Round trips made during this PHP request, including those that the near cache saved. */
     public int $roundTrips = 0;
 
@@ -32,6 +35,9 @@ final class Connection
     /** Why the circuit last opened. */
     private ?string $cause = null;
     private bool $hasLogged = false;
+
+    /** When the selection was last compared with the database, on the clock of hrtime(). */
+    private int|float $validatedAt = 0;
 
     /** @param TransportInterface|null $transport by default, that of the settings' DSN */
     public function __construct(private readonly Settings $settings, ?TransportInterface $transport = null)
@@ -46,6 +52,7 @@ final class Connection
         $options = OptionsTable::open();
         $this->source = $options === null ? CacheSource::Directory : CacheSource::Database;
         $this->circuit = Circuit::Selecting;
+        $this->validatedAt = hrtime(true);
         try {
             $selector = new CacheSelector($this->settings, $this->channel);
             $name = $options === null ? $selector->findLastName() : WriteWatcher::start($options)->selectCache($selector)->name;
@@ -56,6 +63,26 @@ final class Connection
             $this->cause = $e->getMessage();
         } catch (CoatcheckException $e) {
             $this->fail($e);
+        }
+    }
+
+    /** Selects again if the cache has been marked, moved or restored, which a new request would find. */
+    public function revalidateSelection(): void
+    {
+        $watcher = WriteWatcher::current();
+        if ($this->source === CacheSource::Database && $this->isAvailable() && $watcher?->mayQuery()) {
+            $this->validatedAt = hrtime(true);
+            if (!$watcher->validateCache()) {
+                $this->selectCache();
+            }
+        }
+    }
+
+    /** A command can run for hours, and no page may come to flush the cache. */
+    public function revalidateSelectionIfDue(): void
+    {
+        if (hrtime(true) - $this->validatedAt >= self::REVALIDATION_NANOSECONDS && Process::isCli()) {
+            $this->revalidateSelection();
         }
     }
 
@@ -137,8 +164,9 @@ final class Connection
      */
     public function flush(?string $group = null): bool
     {
-        if ($this->circuit === Circuit::OtherStore) {
+        if ($this->isInOtherStore()) {
             WriteWatcher::current()?->requireMark();
+            WriteWatcher::current()?->noteMissedInvalidation();
             return true;
         }
         $params = $group === null ? ['bucket' => $this->bucketPrefix, 'by_prefix' => true] : ['bucket' => $this->bucketOf($group)];
@@ -148,6 +176,11 @@ final class Connection
     public function isAvailable(): bool
     {
         return $this->circuit === Circuit::Closed;
+    }
+
+    public function isInOtherStore(): bool
+    {
+        return $this->circuit === Circuit::OtherStore;
     }
 
     /** Returns why the circuit is open, or null while it is closed. */

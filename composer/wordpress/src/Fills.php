@@ -13,9 +13,6 @@ namespace Coatcheck\WordPress;
  */
 final class Fills
 {
-    /** These hold no copy of the database. */
-    public const TRANSIENT_GROUPS = ['transient' => true, 'site-transient' => true];
-
     /** About a megabyte. Beyond it, the older half is forgotten, as if those keys had not been missed. */
     private const MAX_MISSES = 20_000;
 
@@ -30,6 +27,12 @@ final class Fills
         'site-details' => true, 'blog-details' => true,
         'orders' => true, 'order-items' => true, 'orders_data' => true, 'orders_meta' => true,
     ];
+
+    /** Matches "GROUP:KEY" of the other copies that core makes, except those that a version key covers. */
+    private const OTHER_COPIES = '/^(?:.+_meta:\d+$|(?:bookmark|blog-id-cache|blog-lookup|calendar|timeinfo):)/D';
+
+    /** Setting one of these invalidates the entries that are derived from it: core's queries, and WooCommerce's groups. */
+    private const VERSION_KEYS = '/^(last_changed|wc_.+_cache_prefix)$/Ds';
 
     /** No data in the local cache is older. */
     private int $startedAt;
@@ -52,6 +55,20 @@ final class Fills
         return preg_match(self::ROWS, "$keyspace->group:$key") === 1;
     }
 
+    public static function isVersionKey(int|string $key): bool
+    {
+        return preg_match(self::VERSION_KEYS, (string) $key) === 1;
+    }
+
+    /** Checks whether core or WooCommerce can rebuild an entry from the database. */
+    public static function isKnownCopy(Keyspace $keyspace, int|string $key): bool
+    {
+        return isset(self::COPY_GROUPS[$keyspace->group])
+            || self::isRow($keyspace, $key)
+            || preg_match(self::OTHER_COPIES, "$keyspace->group:$key") === 1
+            || (self::isVersionKey($key) && !$keyspace->holdsTransients());
+    }
+
     /** Follows the clearing of the local cache, with which a worker starts its next job. */
     public function restart(): void
     {
@@ -64,22 +81,28 @@ final class Fills
         if (count($this->misses) >= self::MAX_MISSES) {
             $this->misses = array_slice($this->misses, self::MAX_MISSES >> 1, preserve_keys: true);
         }
-        $this->misses[self::hashKey($keyspace, $key)] ??= self::now();
+        $this->misses[$keyspace->hashKey($key)] ??= self::now();
     }
 
-    /** Uses up the key's miss. Returns a time before the data was read, or null if the write is no fill. */
-    public function noteWrite(Keyspace $keyspace, int|string $key, WriteMode $mode, Ttl $ttl): ?int
+    /** Uses up the key's miss, and returns its time. */
+    public function consumeMiss(Keyspace $keyspace, int|string $key): ?int
     {
-        $hash = self::hashKey($keyspace, $key);
+        $hash = $keyspace->hashKey($key);
         $missedAt = $this->misses[$hash] ?? null;
         unset($this->misses[$hash]);
+        return $missedAt;
+    }
+
+    /** Returns a time before the data of a write was read, or null if that is no fill. It must not be that of a lock. */
+    public function findReadTime(Keyspace $keyspace, int|string $key, WriteMode $mode, ?int $missedAt): ?int
+    {
         $group = $keyspace->group;
         $mayBeFill = match ($mode) {
-            WriteMode::Add => !$ttl->isExplicit,
+            WriteMode::Add => true,
             WriteMode::Set => $missedAt !== null,
             WriteMode::Replace => false,
         };
-        if (!$mayBeFill || isset(self::TRANSIENT_GROUPS[$group])) {
+        if (!$mayBeFill) {
             return null;
         }
         $isRow = self::isRow($keyspace, $key);
@@ -94,11 +117,5 @@ final class Fills
         // A transaction reads a snapshot. A lock must not be judged by that, or no attempt would ever succeed.
         $snapshotAt = $isCopy || str_ends_with($group, '_meta') ? WriteWatcher::current()?->transactions->open()?->startedAt : null;
         return $readAfter === null || $snapshotAt === null ? $readAfter : min($readAfter, $snapshotAt);
-    }
-
-    private static function hashKey(Keyspace $keyspace, int|string $key): int
-    {
-        /** @var int */
-        return unpack(PHP_INT_SIZE === 8 ? 'q' : 'l', hash('xxh3', "$keyspace->site\0$keyspace->group\0$key", binary: true))[1];
     }
 }

@@ -193,7 +193,7 @@ final class Installation
             return 'The cache was flushed.';
         } catch (OtherStoreException) {
             $options->setMark(CacheRow::createOtherStoreMark());
-            return 'The cache is in another store, where the next page flushes it.';
+            return 'The cache is in another store, where the next page or job flushes it.';
         }
     }
 

@@ -19,6 +19,8 @@ class Keyspace
     /** The site of global groups, and of all groups on a single site. */
     public const SHARED = 'all';
 
+    public const TRANSIENT_GROUPS = ['transient', 'site-transient'];
+
     /** The response to a fill that was not stored. */
     private const OUTDATED = 'outdated';
 
@@ -45,8 +47,10 @@ class Keyspace
     public function load(array $keys, bool $force, array $local): array
     {
         $values = $this->decode(array_combine($keys, $this->read($keys)));
-        foreach (array_keys($values, null, true) as $key) {
-            $this->fills->noteMiss($this, $key);
+        foreach ($keys as $key) {
+            if (!isset($values[$key])) {
+                $this->fills->noteMiss($this, $key);
+            }
         }
         return $values;
     }
@@ -59,18 +63,42 @@ class Keyspace
     public function write(WriteMode $mode, array $values, Ttl $ttl, array $local): array
     {
         $outcomes = $mode === WriteMode::Add ? $this->declineStillCached(array_keys(array_intersect_key($values, $local))) : [];
+        $transactions = WriteWatcher::current()?->transactions;
         $calls = [];
         foreach (array_diff_key($values, $outcomes) as $key => $value) {
-            $encoded = $this->codec->encode($value);
-            // A value that cannot be serialized stays local, and invalidates the one that it overwrites.
-            $calls[$key] = $encoded === null
-                ? [$mode === WriteMode::Add ? 'kv.exists' : 'kv.del', []]
-                : $this->buildSet($mode, $key, $encoded, $ttl);
+            $missedAt = $this->fills->consumeMiss($this, $key);
+            $isLock = Locks::isLockWrite($this, $key, $value, $mode, $ttl, $missedAt);
+            if ($isLock) {
+                $transactions?->locks->add($this, $key);
+            }
+            if ($this->isTransientOfOtherStore()) {
+                $outcomes[$key] = WriteOutcome::Failed;
+                // Every read misses here, so a write after one is taken for a refill, which outdates nothing.
+                if ($missedAt === null) {
+                    $this->connection->flush($this->group);
+                }
+            } elseif (!$isLock && $this->isWithheld($key)) {
+                if ($mode === WriteMode::Add) {
+                    $outcomes[$key] = WriteOutcome::Local;
+                } else {
+                    $this->noteInvalidations([$key]);
+                    $calls[$key] = ['kv.del', []];
+                }
+            } else {
+                $encoded = $this->codec->encode($value);
+                $readAfter = $isLock ? null : $this->fills->findReadTime($this, $key, $mode, $missedAt);
+                // A value that cannot be serialized stays local, and invalidates the one that it overwrites.
+                $calls[$key] = $encoded === null
+                    ? [$mode === WriteMode::Add ? 'kv.exists' : 'kv.del', []]
+                    : $this->buildSet($mode, $key, $encoded, $ttl, $readAfter);
+            }
         }
         $responses = $this->overwrite($calls) ?? $this->send($calls);
         foreach (array_keys($calls) as $key) {
             $outcomes[$key] = $this->finishWrite($mode, $key, $responses[$key] ?? null);
-            WriteWatcher::current()?->transactions->open()?->noteWrite($this, $key, $mode, $outcomes[$key], $ttl);
+        }
+        foreach ($outcomes as $key => $outcome) {
+            $transactions?->open()?->noteWrite($this, $key, $mode, $outcome);
         }
         return $outcomes;
     }
@@ -83,6 +111,10 @@ class Keyspace
      */
     public function delete(array $keys): ?array
     {
+        if ($keys !== [] && $this->isTransientOfOtherStore()) {
+            return array_fill_keys($keys, $this->connection->flush($this->group));
+        }
+        $this->recognizeLocks($keys);
         $this->noteInvalidations($keys);
         if (count($keys) > 1 && count($keys) <= Client::MAX_KEYS && $this->connection->supports(Protocol::SINCE_0_2)) {
             $response = $this->connection->send([['kv.mdel', $this->locateAll($keys)]])[0] ?? null;
@@ -100,6 +132,14 @@ class Keyspace
      */
     public function increment(int|string $key, int $offset): int|float|false|null
     {
+        $transactions = WriteWatcher::current()?->transactions;
+        // Events and the holders of a semaphore are counted up. Only what is counted down may be a copy, such as a stock.
+        if ($offset >= 0 && !Fills::isKnownCopy($this, $key)) {
+            $transactions?->locks->add($this, $key);
+        } else {
+            $this->recognizeLocks([$key]);
+            $transactions?->open()?->noteWrite($this, $key, WriteMode::Set, WriteOutcome::Stored);
+        }
         $responses = $this->send([$key => ['kv.incr_by', ['delta' => $offset, 'missing' => 'fail', 'floor' => 0]]], isIdempotent: false);
         if ($responses === null || !$responses[$key] instanceof CoatcheckException) {
             return $responses === null ? null : $responses[$key] ?? false;
@@ -123,6 +163,17 @@ class Keyspace
             null => null,
             default => false,
         };
+    }
+
+    public function holdsTransients(): bool
+    {
+        return in_array($this->group, self::TRANSIENT_GROUPS, true);
+    }
+
+    public function hashKey(int|string $key): int
+    {
+        /** @var int */
+        return unpack(PHP_INT_SIZE === 8 ? 'q' : 'l', hash('xxh3', "$this->site\0$this->group\0$key", binary: true))[1];
     }
 
     /** Adds like WordPress core: non-numeric values count as 0, and the result is clamped at 0. */
@@ -200,11 +251,13 @@ class Keyspace
         return array_fill_keys(array_keys($cached), WriteOutcome::Declined);
     }
 
-    /** @return array{string, array<string, mixed>} the method and its parameters */
-    protected function buildSet(WriteMode $mode, int|string $key, string $encoded, Ttl $ttl): array
+    /**
+     * @param int|null $readAfter as returned by Fills::findReadTime()
+     * @return array{string, array<string, mixed>} the method and its parameters
+     */
+    protected function buildSet(WriteMode $mode, int|string $key, string $encoded, Ttl $ttl, ?int $readAfter): array
     {
         $params = ['value' => $encoded] + $ttl->toParams() + $mode->toParams();
-        $readAfter = $this->fills->noteWrite($this, $key, $mode, $ttl);
         if ($readAfter !== null && $this->connection->supports(Protocol::SINCE_0_3)) {
             $params['read_after_us'] = $readAfter;
         }
@@ -215,6 +268,39 @@ class Keyspace
     protected function noteInvalidations(array $keys): void
     {
         WriteWatcher::current()?->transactions->open()?->noteDeletes($this, $keys);
+    }
+
+    /** Checks whether an open transaction keeps the key's value from the daemon. */
+    protected function isWithheld(int|string $key): bool
+    {
+        return WriteWatcher::current()?->transactions->open()?->withholds($this, $key) ?? false;
+    }
+
+    /** The database does not have transients, so no write to it sets the mark for them. */
+    private function isTransientOfOtherStore(): bool
+    {
+        return $this->connection->isInOtherStore() && $this->holdsTransients();
+    }
+
+    /**
+     * Tells an open transaction of the locks that other requests have taken: a plugin's scalars with a TTL.
+     *
+     * @param list<array-key> $keys
+     */
+    private function recognizeLocks(array $keys): void
+    {
+        $transactions = WriteWatcher::current()?->transactions;
+        if ($transactions?->open() === null) {
+            return;
+        }
+        $keys = array_values(array_filter($keys, fn (int|string $key) => !$transactions->locks->has($this, $key) && !Fills::isKnownCopy($this, $key)));
+        $values = $keys === [] ? [] : $this->decode(array_combine($keys, $this->read($keys)));
+        $scalars = array_filter($values, static fn (?array $value) => is_scalar($value[0] ?? null));
+        foreach ($this->send(array_fill_keys(array_keys($scalars), ['kv.ttl', []])) ?? [] as $key => $milliseconds) {
+            if (is_int($milliseconds) && $milliseconds >= 0) {
+                $transactions->locks->add($this, $key);
+            }
+        }
     }
 
     /**

@@ -17,7 +17,7 @@ namespace Coatcheck\WordPress;
  * - A request cannot cache an option as missing while another creates it (see NotOptions).
  * - It holds only values of this database, and is flushed after a missed write (see CacheSelector).
  * - A slow reader cannot put back a row that another request has invalidated (see Fills).
- * - A transaction leaves no stale entry behind, however it ends (see Transaction).
+ * - A transaction leaves no stale row behind, and leaves locks alone (see Transaction).
  * - A flush applies to all sites of a network, and to no other installation or group.
  * - If the daemon stays unavailable, the request fails. In graceful mode, it continues with its
  *   local cache instead (see Connection).
@@ -240,16 +240,15 @@ final class ObjectCache
      */
     public function flush(): bool
     {
-        $this->flush_runtime();
+        $this->restart();
         return $this->flushDaemon(null);
     }
 
-    /** Clears the local cache and resets the circuit breaker. */
+    /** Starts a worker's next job like a new request. */
     public function flush_runtime(): bool
     {
-        $this->cache = [];
-        $this->fills->restart();
-        $this->connection->closeCircuit();
+        $this->connection->revalidateSelection();
+        $this->restart();
         return true;
     }
 
@@ -465,8 +464,15 @@ final class ObjectCache
     private function load(array $keys, string $group, bool $force): void
     {
         $keys = array_values($force ? $keys : array_filter($keys, fn (int|string $key): bool => !$this->has($group, $key)));
-        $values = $keys === [] ? [] : $this->keyspaceFor($group)->load($keys, $force, $this->cache[$group] ?? []);
-        foreach ($values as $key => $value) {
+        if ($keys === []) {
+            return;
+        }
+        $this->connection->revalidateSelectionIfDue();
+        $keyspace = $this->keyspaceFor($group);
+        foreach ($keyspace->load($keys, $force, $this->cache[$group] ?? []) as $key => $value) {
+            if (WriteWatcher::current()?->transactions->open()?->hasOutdated($keyspace, $key)) {
+                continue;
+            }
             if ($value === null) {
                 unset($this->cache[$group][$key]);
             } else {
@@ -502,6 +508,14 @@ final class ObjectCache
             $stored[$key] = $isKept && $outcome !== WriteOutcome::Failed;
         }
         return $stored;
+    }
+
+    /** Clears the local cache and resets the circuit breaker. */
+    private function restart(): void
+    {
+        $this->cache = [];
+        $this->fills->restart();
+        $this->connection->closeCircuit();
     }
 
     /** @param string|null $group null for all groups */

@@ -53,11 +53,11 @@ final class OptionsKeyspace extends Keyspace
 
     public function write(WriteMode $mode, array $values, Ttl $ttl, array $local): array
     {
-        $lists = array_filter($values, fn (int|string $key): bool => NotOptions::isList($this, $key), ARRAY_FILTER_USE_KEY);
+        $lists = array_filter($values, fn (int|string $key): bool => NotOptions::isList($this, $key) && !$this->isWithheld($key), ARRAY_FILTER_USE_KEY);
         foreach ($lists as $list => $names) {
             if ($mode->allows(exists: array_key_exists($list, $local))) {
                 $this->notOptions->write($this, (string) $list, $names);
-                WriteWatcher::current()?->transactions->open()?->noteWrite($this, $list, $mode, WriteOutcome::Stored, $ttl);
+                WriteWatcher::current()?->transactions->open()?->noteWrite($this, $list, $mode, WriteOutcome::Stored);
             }
         }
         $values = array_diff_key($values, $lists);
@@ -95,10 +95,10 @@ final class OptionsKeyspace extends Keyspace
         return [];
     }
 
-    protected function buildSet(WriteMode $mode, int|string $key, string $encoded, Ttl $ttl): array
+    protected function buildSet(WriteMode $mode, int|string $key, string $encoded, Ttl $ttl, ?int $readAfter): array
     {
         if (!$this->isAllOptions($key)) {
-            return parent::buildSet($mode, $key, $encoded, $ttl);
+            return parent::buildSet($mode, $key, $encoded, $ttl, $readAfter);
         }
         $swap = match ($mode) {
             WriteMode::Add => $this->allOptions->buildAdd($this, $encoded),

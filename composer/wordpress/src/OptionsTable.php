@@ -17,10 +17,19 @@ final class OptionsTable
     private const NAME = 'SUBSTRING(option_value, ' . (CacheRow::TOKEN_BYTES + 2) . ', ' . CacheRow::TOKEN_BYTES . ')';
     private const IS_ROW = "option_name = '" . self::OPTION . "'";
 
+    /** The properties in which wpdb describes the caller's last statement, or its next one. */
+    private const CALLER_STATE = [
+        'check_current_query', 'col_info', 'insert_id', 'last_error', 'last_query', 'last_result', 'num_rows', 'result', 'rows_affected',
+    ];
+
     private static bool $isQuerying = false;
 
     private readonly string $prefix;
     private readonly string $name;
+
+    /** The outcome of this object's last statement. */
+    private ?object $firstRow = null;
+    private string $error = '';
 
     /** @param \wpdb $wpdb */
     private function __construct(public readonly object $wpdb)
@@ -141,7 +150,7 @@ final class OptionsTable
             "SELECT (SELECT option_value FROM `$this->name` WHERE " . self::IS_ROW . ") AS cache_row, $otherColumns"
             . " FROM `$this->name` WHERE option_name = 'siteurl'"
         );
-        $found = $count === 1 ? $this->wpdb->last_result[0] : null;
+        $found = $count === 1 ? $this->firstRow : null;
         return $found ?? throw $this->createException('read', 'WordPress is not installed');
     }
 
@@ -150,22 +159,49 @@ final class OptionsTable
         $this->query("UPDATE `$this->name` SET option_value = CONCAT('$mark', " . self::AFTER_MARK . ') WHERE ' . self::IS_ROW . $condition);
     }
 
-    /** @return mixed the number of rows; false on an error */
+    /**
+     * Leaves wpdb as it was, because the cache can be called between a statement and the use of its result.
+     *
+     * @return mixed the number of rows; false on an error
+     */
     private function query(string $query): mixed
     {
+        $callerState = $this->swapState(['result' => null]); // or wpdb would free it
         $wasSuppressed = $this->wpdb->suppress_errors();
         self::$isQuerying = true;
         try {
-            return $this->wpdb->query($query);
+            $count = $this->wpdb->query($query);
+            $this->firstRow = $this->wpdb->last_result[0] ?? null;
+            $this->error = $this->wpdb->last_error ?? '';
+            return $count;
         } finally {
             self::$isQuerying = false;
             $this->wpdb->suppress_errors($wasSuppressed);
+            $this->swapState($callerState);
         }
+    }
+
+    /**
+     * @param array<string, mixed> $state values for some of CALLER_STATE, which has protected properties
+     * @return array<string, mixed> all previous values
+     */
+    private function swapState(array $state): array
+    {
+        $names = array_flip(self::CALLER_STATE);
+        $swap = function () use ($names, $state): array {
+            $previous = array_intersect_key(get_object_vars($this), $names);
+            foreach (array_intersect_key($state, $previous) as $name => $value) {
+                $this->$name = $value;
+            }
+            return $previous;
+        };
+        /** @var array<string, mixed> */
+        return $swap->call($this->wpdb);
     }
 
     private function createException(string $action, string $defaultCause): UnusableCacheException
     {
-        $cause = $this->wpdb->last_error ?: $defaultCause;
+        $cause = $this->error ?: $defaultCause;
         return UnusableCacheException::because('the option ' . self::OPTION . " in $this->name cannot be $action: $cause");
     }
 }

@@ -16,7 +16,7 @@ final class OtherStoreException extends UnusableCacheException
     {
         parent::__construct(
             "The persistent cache is not in use, because the site keeps it in another store than the one at $dsn: another daemon, "
-            . 'tenant or prefix. Each write from here flushes it. ' . self::REMEDY . '. If you have just replaced the daemon '
+            . 'tenant or prefix. Each write from here flushes it, and no transient can be stored. ' . self::REMEDY . '. If you have just replaced the daemon '
             . 'or copied the site, open any page.'
         );
     }

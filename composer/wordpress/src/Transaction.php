@@ -8,15 +8,14 @@ namespace Coatcheck\WordPress;
  * What one database transaction has done to the cache.
  *
  * Until the commit, other requests read the old rows, and cache them again. So what was deleted must be
- * deleted once more. What was stored is wrong only after a rollback.
+ * deleted once more. What was stored is wrong only after a rollback. A killed process cannot delete
+ * that, so known copies are withheld from the daemon. Other entries are not, because they may be Locks
+ * after all. Those that are known to be locks are left alone.
  */
 final class Transaction
 {
-    /** About a megabyte. A transaction with more keys flushes the cache instead. */
+    /** About a megabyte. The groups of further keys are flushed instead. */
     private const MAX_KEYS = 10_000;
-
-    /** Setting one of these invalidates the entries that are derived from it: core's queries, and WooCommerce's groups. */
-    private const VERSION_KEYS = '/^(last_changed|wc_.+_cache_prefix)$/Ds';
 
     /** As in Fills. */
     public readonly int $startedAt;
@@ -39,7 +38,7 @@ final class Transaction
     /** A transaction that only reads leaves nothing stale, however it ends. */
     private bool $hasChangedRows = false;
 
-    public function __construct()
+    public function __construct(private readonly Locks $locks)
     {
         $this->startedAt = Fills::now();
     }
@@ -59,18 +58,26 @@ final class Transaction
         }
     }
 
-    public function noteWrite(Keyspace $keyspace, int|string $key, WriteMode $mode, WriteOutcome $outcome, Ttl $ttl): void
+    public function noteWrite(Keyspace $keyspace, int|string $key, WriteMode $mode, WriteOutcome $outcome): void
     {
-        $isAdd = $mode === WriteMode::Add;
-        if (!$isAdd && ($outcome !== WriteOutcome::Stored || preg_match(self::VERSION_KEYS, (string) $key) === 1)) {
+        if ($mode !== WriteMode::Add && ($outcome !== WriteOutcome::Stored || Fills::isVersionKey($key))) {
             $this->noteDeletes($keyspace, [$key]);
         } elseif ($outcome !== WriteOutcome::Declined && $this->admitKey($keyspace, $key)) {
             $this->stored[$keyspace->site][$keyspace->group][$key] = $this->savepointCount;
-            // A transient or a lock is no copy of a row, so deleting it after the commit would lose it.
-            if (isset(Fills::TRANSIENT_GROUPS[$keyspace->group]) || ($isAdd && $ttl->isExplicit)) {
-                unset($this->deleted[$keyspace->site][$keyspace->group][$key]);
-            }
         }
+    }
+
+    /** Checks whether the key's value must stay in the local cache, because it may be uncommitted. */
+    public function withholds(Keyspace $keyspace, int|string $key): bool
+    {
+        return $this->hasChangedRows && Fills::isKnownCopy($keyspace, $key);
+    }
+
+    /** Checks whether the daemon can only have another request's copy of what this transaction has changed. */
+    public function hasOutdated(Keyspace $keyspace, int|string $key): bool
+    {
+        $isInvalidated = $this->flushesAll || isset($this->flushedGroups[$keyspace->group]) || isset($this->deleted[$keyspace->site][$keyspace->group][$key]);
+        return $isInvalidated && $this->withholds($keyspace, $key);
     }
 
     /** @param string|null $group null for the whole cache */
@@ -78,7 +85,7 @@ final class Transaction
     {
         if ($group === null || count($this->flushedGroups) >= self::MAX_KEYS) {
             $this->flushesAll = true;
-        } else {
+        } elseif (!in_array($group, Keyspace::TRANSIENT_GROUPS, true)) {
             $this->flushedGroups[$group] = true;
         }
     }
@@ -125,10 +132,15 @@ final class Transaction
     /** Returns whether the key is to be remembered. */
     private function admitKey(Keyspace $keyspace, int|string $key): bool
     {
+        if ($this->locks->has($keyspace, $key)) {
+            unset($this->deleted[$keyspace->site][$keyspace->group][$key], $this->stored[$keyspace->site][$keyspace->group][$key]);
+            return false;
+        }
         $isKnown = isset($this->deleted[$keyspace->site][$keyspace->group][$key]) || isset($this->stored[$keyspace->site][$keyspace->group][$key]);
         if (!$isKnown && ++$this->keyCount > self::MAX_KEYS) {
-            $this->flushesAll = true;
+            $this->noteFlush($keyspace->group);
+            return false;
         }
-        return !$this->flushesAll;
+        return true;
     }
 }

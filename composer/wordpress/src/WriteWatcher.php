@@ -7,6 +7,9 @@ namespace Coatcheck\WordPress;
 /**
  * Sets the mark of the CacheRow if this request has changed the database without updating the
  * cache that the row names. A request that only reads never sets it.
+ *
+ * The mark is set in place of the first invalidation that follows a write, because a command can live
+ * long or be killed. It is set again at the request's end, for the writes that had none.
  */
 final class WriteWatcher
 {
@@ -26,6 +29,16 @@ final class WriteWatcher
 
     /** Whether the site's cache needs a flush, even if it is $updatedCache. */
     private bool $isMarkRequired = false;
+
+    /** Whether anything has asked for a mark since the last one. */
+    private bool $isMarkDue = false;
+
+    /** Whether the row has stopped vouching for $updatedCache. */
+    private bool $needsSelection = false;
+
+    /** When the last statement was announced, as in Fills, and how many the database had executed by then. */
+    private int $queriedAt = 0;
+    private int $queryCount = -1;
 
     /** Whether the last selection has found the cache in another store. */
     private bool $isOutsider = false;
@@ -63,39 +76,82 @@ final class WriteWatcher
      */
     public function selectCache(CacheSelector $selector): CacheIdentity
     {
-        if ($this->updatedCache !== null) {
-            return $this->updatedCache;
+        $previous = $this->updatedCache;
+        if ($previous !== null && !$this->needsSelection) {
+            return $previous;
         }
-        $this->markIfNeeded();
-        if ($this->transactions->open() === null) { // a rollback would take the mark with it
-            $this->hasWritten = $this->isMarkRequired = false;
+        if ($previous === null) {
+            $this->markIfNeeded();
+            if ($this->transactions->open() === null) { // a rollback would take the mark with it
+                $this->hasWritten = $this->isMarkRequired = false;
+            }
         }
+        $this->updatedCache = null;
+        $this->needsSelection = $this->isOutsider = false;
         try {
-            $this->isOutsider = false;
-            return $this->updatedCache = $selector->select($this->options);
+            $cache = $selector->select($this->options);
         } catch (OtherStoreException $e) {
             $this->isOutsider = true;
             throw $e;
         }
+        if ($previous !== null && !$previous->is($cache->name, $cache->store)) { // earlier invalidations went elsewhere
+            $this->markIfNeeded();
+        }
+        return $this->updatedCache = $cache;
+    }
+
+    /** Returns false if the cache must be selected again. */
+    public function validateCache(): bool
+    {
+        try {
+            $state = $this->options->read();
+        } catch (UnusableCacheException) {
+            return true; // the caller may have locked other tables, or closed the connection
+        }
+        $row = $state->row;
+        $this->needsSelection = $row?->mark !== CacheRow::UNMARKED
+            || !$row->listsTable($state->table)
+            || $this->updatedCache?->is($row->name, $row->store) !== true;
+        return !$this->needsSelection;
+    }
+
+    /** Checks whether a statement of ours would neither join a transaction nor come between two steps of the caller. */
+    public function mayQuery(): bool
+    {
+        $wpdb = $this->options->wpdb;
+        return $this->transactions->open() === null
+            && !OptionsTable::isQuerying()
+            && ($wpdb->num_queries ?? 0) !== $this->queryCount // db.php can use the cache during a statement
+            && stripos($wpdb->last_query ?? '', 'SQL_CALC_FOUND_ROWS') === false;
     }
 
     public function noteMissedInvalidation(): void
     {
         $this->updatedCache = null;
+        if ($this->isMarkDue && $this->mayQuery()) {
+            $this->markIfNeeded();
+        }
     }
 
-    /** Has the site's cache flushed after this request. */
+    /** Has the site's cache flushed, at the latest after this request. */
     public function requireMark(): void
     {
-        $this->isMarkRequired = true;
+        $this->isMarkRequired = $this->isMarkDue = true;
     }
 
     public function markIfNeeded(): void
     {
         if ($this->hasWritten || $this->isMarkRequired) {
+            $this->isMarkDue = $this->transactions->open() !== null;
             $mark = $this->isOutsider ? CacheRow::createOtherStoreMark() : CacheRow::createToken();
             $this->options->setMark($mark, $this->isMarkRequired ? null : $this->updatedCache);
         }
+    }
+
+    /** @param int $time as in Fills */
+    public static function hasQueriedSince(int $time): bool
+    {
+        return self::$instance !== null && self::$instance->queriedAt >= $time;
     }
 
     /** Checks whether it is too late for an error page. */
@@ -110,8 +166,12 @@ final class WriteWatcher
             return $query;
         }
         $isWrite = preg_match(self::WRITE_PATTERN, $query) === 1;
-        $this->transactions->noteQuery($query, $isWrite);
-        $this->hasWritten = $this->hasWritten || $isWrite;
+        $query = $this->transactions->noteQuery($query, $isWrite);
+        $this->queriedAt = Fills::now();
+        $this->queryCount = $query === '' ? -1 : (int) $this->options->wpdb->num_queries;
+        if ($isWrite) {
+            $this->hasWritten = $this->isMarkDue = true;
+        }
         if ($isWrite && $this->options->hasPrefixChanged()) { // the other installation's rows go into this cache
             $this->requireMark();
         }

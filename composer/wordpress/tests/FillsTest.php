@@ -30,7 +30,7 @@ final class FillsTest extends CacheTestCase
             // method, group, key, TTL, its result, whether it is stored
             'add of a row' => ['add', 'posts', 1, 0, true, false],
             'add of meta' => ['add', 'post_meta', 1, 0, false, false],
-            'add of a lock' => ['add', 'posts', 'lock', 0, false, false],
+            'add of a lock' => ['add', 'posts', 'lock', 0, true, true],
             'set of a row' => ['set', 'terms', 1, 0, true, false],
             'set of an option' => ['set', 'options', 'name', 0, true, false],
             'set of an order' => ['set', 'orders', 'order-1', 60, true, false],
@@ -57,7 +57,7 @@ final class FillsTest extends CacheTestCase
         $cache = $this->startRequest();
         $cache->get('lock');
         $this->runElsewhere(static fn (ObjectCache $other) => $other->add('lock', 1) && $other->delete('lock'));
-        self::assertSame([false, true], [$cache->add('lock', 1), $cache->add('lock', 1)]);
+        self::assertSame([false, true], [$cache->add('lock', ['array']), $cache->add('lock', ['array'])]);
     }
 
     public function testRowWithoutMissIsJudgedFromStartOfRequestOrJob(): void

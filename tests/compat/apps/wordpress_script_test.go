@@ -19,19 +19,37 @@ func (w *wordpress) runScript(code string) string {
 // runPausingScript is like runScript, and calls duringPause each time the code calls pause().
 func (w *wordpress) runPausingScript(code string, duringPause func()) (body string) {
 	w.t.Helper()
-	name := rand.Text()
-	writeFile(w.t, filepath.Join(w.content, "script-"+name+".php"), "<?php "+code+"; return '';")
-	bodies := make(chan string, 1)
-	go func() {
+	return w.superviseScript(code, duringPause, func(name string) string {
 		response, err := w.newBrowser().client.Get(w.pool.Web.URL + "/?probe=script&name=" + name)
 		if err != nil {
-			bodies <- err.Error()
-			return
+			return err.Error()
 		}
 		defer response.Body.Close()
 		content, _ := io.ReadAll(response.Body) // a request that dies may cut its response short
-		bodies <- string(content)
-	}()
+		return string(content)
+	})
+}
+
+// runPausingCommand is like runPausingScript, in a command that uses the daemon at socket.
+func (w *wordpress) runPausingCommand(socket, code string, duringPause func()) (output string) {
+	w.t.Helper()
+	return w.superviseScript(code, duringPause, func(name string) string {
+		cmd := w.newPHPCommand(filepath.Join(w.app, "wp.php"), "script", "run", name)
+		cmd.Env = append(cmd.Env, "COATCHECK_SOCKET="+socket)
+		out, err := cmd.CombinedOutput()
+		if err != nil {
+			return string(out) + err.Error()
+		}
+		return string(out)
+	})
+}
+
+func (w *wordpress) superviseScript(code string, duringPause func(), run func(name string) string) string {
+	w.t.Helper()
+	name := rand.Text()
+	writeFile(w.t, filepath.Join(w.content, "script-"+name+".php"), "<?php "+code+"; return '';")
+	bodies := make(chan string, 1)
+	go func() { bodies <- run(name) }()
 	paused := filepath.Join(w.content, "paused-"+name)
 	for {
 		harness.Eventually(w.t, harness.Timeout, "the script pauses or ends", func() (bool, string) {

@@ -51,6 +51,55 @@ func (s wordpressFixture) checkMark(t *testing.T) {
 	w.mustRunWP("user", "update", "1", "--user_pass=new")
 	restore()
 	w.newBrowser().expectBody("/?probe=check-password&value=old", "rejected")
+
+	t.Run("running command", func(t *testing.T) { checkRunningCommand(t, w, other.Socket()) })
+	t.Run("transients", func(t *testing.T) { checkTransientsOfOtherStore(t, w, other.Socket()) })
+	t.Run("worker", func(t *testing.T) { checkWorkerSeesMark(t, w, other.Socket()) })
+}
+
+// checkRunningCommand reads while a command in another store is stopped after its write.
+func checkRunningCommand(t *testing.T, w *wordpress, otherSocket string) {
+	for _, write := range []string{"WRITE", "sql('BEGIN'); WRITE sql('COMMIT');", "sql('SET autocommit = 0'); WRITE sql('COMMIT');"} {
+		const read = `return json_encode(wp_check_password('old', get_userdata(1)->user_pass))`
+		w.expectScript(`wp_set_password('old', 1)`, "")
+		w.expectScript(read, "true")
+		w.runPausingCommand(otherSocket, strings.Replace(write, "WRITE", "wp_set_password('new', 1);", 1)+"pause()", func() {
+			if w.runScript(read) != "false" {
+				t.Errorf("after %s the old password works", write)
+			}
+		})
+	}
+	const keepsResult = `sql('UPDATE wp_posts SET menu_order = menu_order + 1 WHERE ID < 3'); wp_cache_delete(1, 'posts'); return $wpdb->rows_affected`
+	if got := w.runPausingCommand(otherSocket, keepsResult, nil); got != "2" {
+		t.Errorf("the mark has changed the command's affected rows to %s", got)
+	}
+}
+
+func checkTransientsOfOtherStore(t *testing.T, w *wordpress, otherSocket string) {
+	for _, c := range []struct{ call, result, want string }{
+		{`delete_transient('name')`, "true", ""},
+		{`set_transient('name', 'new')`, "false", ""},
+		{`get_transient('name') ?: set_transient('name', 'computed')`, "false", "old"},
+	} {
+		w.expectScript(`set_transient('name', 'old')`, "")
+		result := w.runPausingCommand(otherSocket, "return json_encode("+c.call+")", nil)
+		if got := w.runScript(`return get_transient('name')`); result != c.result || got != c.want {
+			t.Errorf("%s = %s, and a page reads %q; want %s and %q", c.call, result, got, c.result, c.want)
+		}
+	}
+}
+
+// checkWorkerSeesMark has no page between another store's write and a worker's read.
+func checkWorkerSeesMark(t *testing.T, w *wordpress, otherSocket string) {
+	for _, next := range []string{"wp_cache_flush_runtime();", "time_sleep_until(microtime(true) + 1);"} {
+		w.expectScript(`update_option('job', 'old', false)`, "")
+		got := w.runPausingCommand(w.Socket(), "pause();"+next+"return get_option('job')", func() {
+			w.runPausingCommand(otherSocket, `update_option('job', 'new')`, nil)
+		})
+		if got != "new" {
+			t.Errorf("after %s the worker reads %q", next, got)
+		}
+	}
 }
 
 // expectOtherStoreStatus verifies that the command fails with the cause and the remedy.

@@ -50,6 +50,7 @@ define('WP_CLI', true);
 WP_CLI::$commands = [
     'cache type' => static fn () => WP_CLI::line(wp_using_ext_object_cache() ? 'Unknown' : 'Default'),
     'user update' => static fn (string $id, string $option) => wp_set_password(explode('=', $option, 2)[1], (int) $id),
+    'script run' => static fn (string $name) => print run_script($_GET['name'] = $name),
     'cache get' => static fn (string $key, string $group) => WP_CLI::line((string) wp_cache_get($key, $group)),
     'cache flush' => static fn () => wp_cache_flush()
         ? WP_CLI::success('The cache was flushed.')

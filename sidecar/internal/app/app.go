@@ -2,8 +2,8 @@
 // step may register a stop hook, and Stop runs the hooks in reverse order. Multiple apps can run in
 // one process.
 //
-// The backend executes commands, the frontend serves clients, the reporter builds status reports,
-// and the housekeeper and the gcTuner run in the background.
+// The backend executes commands, the frontend serves clients, and the housekeeper and the gcTuner run
+// in the background.
 package app
 
 import (
@@ -17,6 +17,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/collectors"
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/config"
+	"github.com/coatcheck/coatcheck/sidecar/internal/server/redis"
 	"github.com/coatcheck/coatcheck/sidecar/internal/session"
 	"github.com/coatcheck/coatcheck/sidecar/internal/setup/marker"
 )
@@ -90,7 +91,10 @@ func (a *App) startComponents() error {
 	if err := back.create(); err != nil {
 		return err
 	}
-	front.reporter = newReporter(back, front.connections, front.clients)
+	if len(a.cfg.RedisEndpoints()) > 0 {
+		front.redisMetrics = redis.NewMetrics(a.registry)
+	}
+	front.reporter = front.newReporter()
 	gc := &gcTuner{environment: a.environment, store: back.store}
 	housekeeping := &housekeeper{environment: a.environment, backend: back, frontend: front, reporter: front.reporter}
 	metrics := &daemonMetrics{backend: back, frontend: front}

@@ -5,7 +5,9 @@ import (
 	"sync"
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/config"
+	"github.com/coatcheck/coatcheck/sidecar/internal/reporting"
 	"github.com/coatcheck/coatcheck/sidecar/internal/server/native"
+	"github.com/coatcheck/coatcheck/sidecar/internal/server/redis"
 	"github.com/coatcheck/coatcheck/sidecar/internal/session"
 	"github.com/coatcheck/coatcheck/sidecar/internal/status"
 	"github.com/coatcheck/coatcheck/sidecar/internal/tenant"
@@ -15,8 +17,9 @@ import (
 // the admin endpoint.
 type frontend struct {
 	*environment
-	backend  *backend
-	reporter *reporter
+	backend      *backend
+	reporter     *reporting.Reporter
+	redisMetrics *redis.Metrics // nil without a Redis endpoint
 
 	inherited inheritedListeners // not yet claimed by a server
 	sockets   []*native.Server
@@ -61,9 +64,9 @@ func (f *frontend) openSockets() error {
 			Version:        f.version,
 			Log:            f.log,
 			Metrics:        metrics,
-			Status:         f.reporter.report,
+			Status:         f.reporter.Report,
 			Survey:         f.backend.survey,
-			StatusMayBlock: f.reporter.mayBlock(name),
+			StatusMayBlock: f.reporter.MayBlock(name),
 			Batching:       f.backend.node != nil,
 			Cluster:        f.backend.clusterAdmin(),
 			Liveness:       livenessFile,

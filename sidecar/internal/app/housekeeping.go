@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
+	"github.com/coatcheck/coatcheck/sidecar/internal/reporting"
 )
 
 // housekeeper performs the daemon's periodic maintenance.
@@ -12,7 +13,7 @@ type housekeeper struct {
 	*environment
 	backend  *backend
 	frontend *frontend
-	reporter *reporter
+	reporter *reporting.Reporter
 
 	evictionLogs map[string]evictionLog // by tenant
 }
@@ -82,7 +83,7 @@ func (h *housekeeper) run(ctx context.Context) {
 			}
 			h.sweepExpired(ctx)
 			h.logEvictedSessions(time.Now())
-			h.reporter.recordSample(ctx, time.Now())
+			h.reporter.RecordSample(ctx, time.Now())
 			pingWatchdog() // last, so that a hang above trips the watchdog
 		}
 	}

@@ -30,7 +30,7 @@ func (f *frontend) startAdmin() error {
 		Metrics:    f.registry,
 		Ready:      f.backend.ready,
 		SafeToStop: f.backend.checkSafeToStop,
-		Status:     f.reporter.report,
+		Status:     f.reporter.Report,
 		Survey:     f.backend.survey,
 		Problems:   listPageProblems,
 		Token:      token,

@@ -64,7 +64,7 @@ func (f *frontend) startRedis() error {
 			Version:           f.version,
 			Eviction:          f.cfg.Memory.Eviction,
 			Log:               f.log,
-			Metrics:           f.reporter.redis,
+			Metrics:           f.redisMetrics,
 		}, listener, f.backend.locker)
 		servers = append(servers, s)
 		f.runComponent(e.Setting, s.Serve)

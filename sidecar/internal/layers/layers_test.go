@@ -30,7 +30,7 @@ var layers = [][]string{
 	{"config", "account"},
 	{"fastcgi"},
 	{"migrate"},
-	{"doctor"},
+	{"doctor", "reporting"},
 	{"app"},
 	{"setup"},
 	{"cli"},

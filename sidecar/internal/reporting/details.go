@@ -1,4 +1,4 @@
-package app
+package reporting
 
 import (
 	"cmp"
@@ -11,7 +11,6 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
-	"github.com/coatcheck/coatcheck/sidecar/internal/journal"
 	"github.com/coatcheck/coatcheck/sidecar/internal/platform"
 	"github.com/coatcheck/coatcheck/sidecar/internal/status"
 	"github.com/coatcheck/coatcheck/sidecar/internal/survey"
@@ -19,29 +18,29 @@ import (
 )
 
 // addDetails fills in report.Details, other than the locks.
-func (r *reporter) addDetails(report *status.Report) {
+func (r *Reporter) addDetails(report *status.Report) {
 	d := report.Details
 	d.Host, _ = os.Hostname() // only used for display, so empty is acceptable
-	d.NotReadyReason = errorText(r.backend.ready())
+	d.NotReadyReason = errorText(r.daemon.Ready())
 	d.History = r.history.samples()
-	d.LastBackup = r.backend.lastBackup.Load()
-	d.Clients = r.clients()
-	d.ValueUsers, d.RefusedUsers = r.site.Clients()
-	d.Sockets = []string{r.cfg.Socket}
-	for _, t := range r.cfg.Tenants {
+	d.LastBackup = r.daemon.LastBackup()
+	d.Clients = r.daemon.Clients()
+	d.ValueUsers, d.RefusedUsers = r.daemon.Site.Clients()
+	d.Sockets = []string{r.daemon.Settings.Socket}
+	for _, t := range r.daemon.Settings.Tenants {
 		if t.Socket != "" {
 			d.Sockets = append(d.Sockets, t.Socket)
 		}
 	}
-	if r.redis != nil {
-		d.UnsupportedRedis = r.redis.Unsupported()
+	if r.daemon.Redis != nil {
+		d.UnsupportedRedis = r.daemon.Redis.Unsupported()
 	}
-	metrics, err := r.registry.Gather() // returns what it could gather even on failure
+	metrics, err := r.daemon.Metrics.Gather() // returns what it could gather even on failure
 	if err != nil {
-		r.log.Debug("failed to gather some metrics", "error", err)
+		r.daemon.Log.Debug("failed to gather some metrics", "error", err)
 	}
 	d.SessionOpens = sumSamples(metrics, "coatcheck_requests_total", wire.SessionOpen.String())
-	if hasJournal(r.cfg) {
+	if r.daemon.Journal != nil {
 		d.Disk = r.describeDisk(sumSamples(metrics, "coatcheck_journal_bytes", "reserve"))
 	}
 }
@@ -62,38 +61,38 @@ func sumSamples(metrics []*dto.MetricFamily, name, labelValue string) (sum int64
 	return sum
 }
 
-func (r *reporter) describeDisk(reservedBytes int64) *status.Disk {
+func (r *Reporter) describeDisk(reservedBytes int64) *status.Disk {
 	disk := &status.Disk{
-		Directory:   r.cfg.Data,
-		FsyncMS:     r.backend.journal.FsyncLatency().Milliseconds(),
-		SkipsSyncs:  r.backend.journal.HasSkippedSyncs(),
-		SyncsWrites: fsyncPolicy(r.cfg) == journal.Always,
+		Directory:   r.daemon.Settings.Data,
+		FsyncMS:     r.daemon.Journal.FsyncLatency().Milliseconds(),
+		SkipsSyncs:  r.daemon.Journal.HasSkippedSyncs(),
+		SyncsWrites: r.daemon.SyncsWrites,
 	}
 	var volume unix.Statfs_t
-	if err := unix.Statfs(r.cfg.Data, &volume); err != nil {
+	if err := unix.Statfs(r.daemon.Settings.Data, &volume); err != nil {
 		disk.Error = err.Error()
 		return disk
 	}
 	disk.FreeBytes = platform.VolumeOf(&volume).FreeBytes + reservedBytes
-	disk.SnapshotBytes = r.backend.store.EstimateSnapshotSize(r.cfg.Journal.Values)
-	disk.JournalBytes = max(disk.SnapshotBytes, int64(r.cfg.Journal.SnapshotAfter))
+	disk.SnapshotBytes = r.daemon.Store.EstimateSnapshotSize(r.daemon.Settings.Journal.Values)
+	disk.JournalBytes = max(disk.SnapshotBytes, int64(r.daemon.Settings.Journal.SnapshotAfter))
 	return disk
 }
 
 // addLocks adds the waiters on all nodes, and the locks that matter most.
-func (r *reporter) addLocks(ctx context.Context, d *status.Details) (err error) {
-	waiters := survey.MergeWaiters(r.backend.survey(ctx, survey.Query{Queues: status.MaxLocks}))
+func (r *Reporter) addLocks(ctx context.Context, d *status.Details) (err error) {
+	waiters := survey.MergeWaiters(r.daemon.Survey(ctx, survey.Query{Queues: status.MaxLocks}))
 	d.AllWaiters = waiters.Total
 	d.MissingNodes = waiters.Missing
 	d.Locks, err = r.fetchLocks(ctx, waiters)
 	for i := range d.Locks {
-		d.Locks[i].ReleaseCommand = releaseCommand(r.cfg, d.Locks[i])
+		d.Locks[i].ReleaseCommand = releaseCommand(r.daemon.Settings, d.Locks[i])
 	}
 	return err
 }
 
 // fetchLocks returns the most contended and the longest-held locks.
-func (r *reporter) fetchLocks(ctx context.Context, waiters survey.Waiters) ([]status.Lock, error) {
+func (r *Reporter) fetchLocks(ctx context.Context, waiters survey.Waiters) ([]status.Lock, error) {
 	contended := slices.SortedFunc(maps.Keys(waiters.Queues), func(a, b survey.LockRef) int {
 		return cmp.Or(waiters.Queues[b].Length-waiters.Queues[a].Length, cmp.Compare(a.Name, b.Name))
 	})
@@ -124,7 +123,7 @@ func (r *reporter) fetchLocks(ctx context.Context, waiters survey.Waiters) ([]st
 	return status.RankLocks(listed), nil
 }
 
-func (r *reporter) fetchMemoryDetails(ctx context.Context, tenant string, stats command.Stats) (*status.MemoryDetails, error) {
+func (r *Reporter) fetchMemoryDetails(ctx context.Context, tenant string, stats command.Stats) (*status.MemoryDetails, error) {
 	details := &status.MemoryDetails{
 		NearCacheBytes: stats.NearCacheBytes,
 		IsTenantLimit:  stats.PerTenant,

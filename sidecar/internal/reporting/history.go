@@ -1,4 +1,4 @@
-package app
+package reporting
 
 import (
 	"context"
@@ -54,16 +54,16 @@ func (h *history) add(now time.Time, sessions int, t totals) {
 	h.ring = append(h.ring, s)
 }
 
-// recordSample adds at most one sample per status.HistoryInterval.
-func (r *reporter) recordSample(ctx context.Context, now time.Time) {
+// RecordSample adds at most one sample per status.HistoryInterval.
+func (r *Reporter) RecordSample(ctx context.Context, now time.Time) {
 	if now.Sub(r.history.last) < status.HistoryInterval {
 		return
 	}
 	var t totals
-	for _, x := range r.backend.tenants.All() {
+	for _, x := range r.daemon.Tenants.All() {
 		t.requests += x.Requests()
 	}
-	t.waits, t.holds = r.backend.lockMetrics.Totals()
+	t.waits, t.holds = r.daemon.LockMetrics.Totals()
 	// During an outage, the chart keeps the last known number rather than suggest a loss.
 	stats := &command.GetStats{}
 	if _, err := r.read(ctx, stats); err == nil {

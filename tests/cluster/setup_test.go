@@ -327,7 +327,7 @@ memory_limit = "64MiB"`)
 
 	web1.follow("for step in add use drop; do coatcheck cluster rotate-secret $step /etc/coatcheck/cluster.secret; done")
 	fresh := newGuideHost(t, web1.cluster.newNode(roleAgent), "fresh")
-	fresh.writeFile("token", token[:strings.Index(token, "\n")])
+	fresh.writeFile("token", strings.SplitN(token, "\n", 2)[0])
 	fresh.mustRefuse("join", "does not accept the token's secret")
 }
 
@@ -479,7 +479,8 @@ func TestSetup_ResultSurvivesRollbackButNotLostSettings(t *testing.T) {
 	if code, _ := agent.Wait(); code != 66 {
 		t.Errorf("the daemon exited with code %d, want 66: %s", code, agent.Tail())
 	}
-	agent.writeFile("coatcheck.toml", packaged+settings[strings.Index(settings, "[cluster]"):])
+	_, table, _ := strings.Cut(settings, "[cluster]")
+	agent.writeFile("coatcheck.toml", packaged+"[cluster]"+table)
 	agent.serve()
 	agent.mustHaveValue("k", "v")
 }

@@ -108,7 +108,9 @@ func TestStatusPage_NoticesRestartWithOtherSettings(t *testing.T) {
 	p := openTab(t, "http://"+address)
 	p.waitForText("A standalone daemon")
 	p.waitForText("coatcheck locks release --force")
-	p.waitForText("< 1 %")
+	if share := p.evaluate("document.querySelector('#memory .meter small').textContent"); share != "< 1 %" {
+		t.Errorf("one lock takes %s of the limit", share)
+	}
 	p.assertReadable()
 
 	standalone.Stop()

@@ -83,7 +83,7 @@ const maxBytes = 1 << 20
 // directory.
 func Read(dir string) (m Marker, err error) {
 	if _, err := os.Lstat(Path(dir)); err != nil || dir == "" {
-		return m, nil //nolint:nilerr // see above
+		return m, nil
 	}
 	f, err := fsutil.Open(Path(dir))
 	if err != nil {

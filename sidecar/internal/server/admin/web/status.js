@@ -48,7 +48,7 @@ async function fetchPage() {
   try {
     const response = await fetch('/?refresh', { signal: AbortSignal.timeout(10000) });
     if (response.status === 401) return 'The daemon now requires a token, or another one. Reload this page to enter it.';
-    if (!response.ok) return `The request failed with status ${response.status}.`;
+    if (!response.ok) throw new Error(`status ${response.status}`); // from a proxy
     return new DOMParser().parseFromString(await response.text(), 'text/html');
   } catch {
     return 'The daemon is not responding. Run "systemctl status coatcheck" on its host.';

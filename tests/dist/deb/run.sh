@@ -72,7 +72,7 @@ main() {
     make --no-print-directory deb
     php=$(php-config --version | cut -d . -f 1,2)
     work=$(mktemp -d)
-    trap 'umount "$work"/{,cluster/}root 2>/dev/null; rm -rf "$work"' EXIT
+    trap 'umount "$work"/{,cluster/}root 2>/dev/null || true; rm -rf "$work"' EXIT
     trap 'exit 130' INT TERM
     tools/ci/debootstrap.sh "$release" "$cache" systemd-sysv dbus nginx-light "php$php-fpm" "php$php-cli" curl ca-certificates
     mkdir -p "$work"/{root,upper,overlay}

@@ -17,6 +17,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/collectors"
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/config"
+	"github.com/coatcheck/coatcheck/sidecar/internal/resource"
 	"github.com/coatcheck/coatcheck/sidecar/internal/server/redis"
 	"github.com/coatcheck/coatcheck/sidecar/internal/session"
 	"github.com/coatcheck/coatcheck/sidecar/internal/setup/marker"
@@ -43,7 +44,7 @@ type environment struct {
 // Start starts a daemon, which the caller must Stop. If a step fails, Start rolls back the earlier
 // steps and returns the error.
 func Start(cfg config.Config, version string, log *slog.Logger) (*App, error) {
-	setup, err := ReadMarker(cfg)
+	setup, err := resource.ReadMarker(cfg)
 	if err != nil {
 		return nil, err
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/internal/locks"
 	"github.com/coatcheck/coatcheck/sidecar/internal/locks/liveness"
 	"github.com/coatcheck/coatcheck/sidecar/internal/nearcache"
+	"github.com/coatcheck/coatcheck/sidecar/internal/resource"
 	"github.com/coatcheck/coatcheck/sidecar/internal/server/native"
 	"github.com/coatcheck/coatcheck/sidecar/internal/status"
 	"github.com/coatcheck/coatcheck/sidecar/internal/store"
@@ -82,7 +83,7 @@ func (b *backend) create() error {
 		b.onStop("cluster", b.node.disconnect)
 	}
 	var persister journal.Persister
-	if hasJournal(b.cfg) {
+	if resource.HasJournal(b.cfg) {
 		if err := b.createJournal(); err != nil {
 			return err
 		}
@@ -114,7 +115,7 @@ func (b *backend) create() error {
 
 // adoptLocks takes over the locks that this node's clients held before the restart.
 func (b *backend) adoptLocks() error {
-	if locksSurviveRestart(b.cfg) {
+	if resource.LocksSurviveRestart(b.cfg) {
 		b.runUntilStop("adopted locks", b.locker.AdoptLocks)
 	}
 	return nil

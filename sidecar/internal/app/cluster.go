@@ -7,7 +7,6 @@ import (
 	"log/slog"
 	"math/rand/v2"
 	"os"
-	"path/filepath"
 	"time"
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/cluster"
@@ -17,6 +16,7 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/internal/config"
 	"github.com/coatcheck/coatcheck/sidecar/internal/contention"
 	"github.com/coatcheck/coatcheck/sidecar/internal/journal"
+	"github.com/coatcheck/coatcheck/sidecar/internal/resource"
 	"github.com/coatcheck/coatcheck/sidecar/internal/server/native"
 	"github.com/coatcheck/coatcheck/sidecar/internal/setup/marker"
 	"github.com/coatcheck/coatcheck/sidecar/internal/tenant"
@@ -33,9 +33,6 @@ type clusterNode struct {
 	isInitializing bool // the server started during coatcheck cluster init
 }
 
-// clusterDir is the subdirectory of the data directory that holds cluster state.
-const clusterDir = "cluster"
-
 // waiterPollInterval is how often a blocked request rechecks its key, in case a wakeup from another
 // node was lost.
 const waiterPollInterval = time.Second
@@ -49,7 +46,7 @@ const responseMemoryTimeout = time.Second
 func (b *backend) connectPeers() error {
 	cfg := b.cfg.Cluster
 	n := &clusterNode{cfg: cfg, isInitializing: cfg.IsServer() && b.marker.Stage == marker.Initializing}
-	peerConfig := TransportConfig(b.cfg, b.log)
+	peerConfig := resource.TransportConfig(b.cfg, b.log)
 	peerConfig.Version = b.version
 	var server *replica.Config
 	var err error
@@ -78,49 +75,6 @@ func (b *backend) connectPeers() error {
 	return nil
 }
 
-// tlsModes maps the values of cluster.tls_mode.
-var tlsModes = map[string]transport.TLSMode{
-	"accept": transport.TLSAccept, "present": transport.TLSPresent, "require": transport.TLSRequire,
-}
-
-// TransportConfig returns the settings of a node's transport, without its version.
-func TransportConfig(cfg config.Config, log *slog.Logger) transport.Config {
-	dir := cfg.Data // not clusterDir on an agent, because that marks the directory of a server
-	if cfg.Cluster.IsServer() {
-		dir = filepath.Join(cfg.Data, clusterDir)
-	}
-	return transport.Config{
-		ID:            cfg.Cluster.ClusterID,
-		Name:          cfg.Cluster.Name,
-		Dir:           dir,
-		Agent:         cfg.Cluster.IsAgent(),
-		Servers:       cfg.Cluster.Servers,
-		Bind:          cfg.Cluster.Bind.Address,
-		Advertise:     cfg.Cluster.Advertise.Address,
-		PeerBind:      cfg.Cluster.PeerBind.Address,
-		PeerAdvertise: cfg.Cluster.PeerAdvertise.Address,
-		Join:          cfg.Cluster.Join,
-		SecretFile:    cfg.Cluster.SecretFile,
-		TLSCert:       cfg.Cluster.TLSCert,
-		TLSKey:        cfg.Cluster.TLSKey,
-		TLSCA:         cfg.Cluster.TLSCA,
-		TLSMode:       tlsModes[cfg.Cluster.TLSMode],
-		MaxFrame:      maxPeerFrame(cfg),
-		Log:           log,
-	}
-}
-
-// maxEntryBytes returns the size limit of a log entry: the largest client message plus room for the
-// overhead of its records.
-func maxEntryBytes(cfg config.Config) int { return int(cfg.Limits.MaxFrame) + 2<<20 }
-
-// maxPeerFrame returns the frame size limit between nodes. It has room for the largest response, and
-// for the largest log entry with the evictions that it caused.
-func maxPeerFrame(cfg config.Config) int {
-	const envelopeBytes = 4 << 20
-	return max(3*maxEntryBytes(cfg), int(cfg.Redis.MaxReply)) + envelopeBytes
-}
-
 // prepareServer creates a server's directories, and returns the configuration of its replica engine.
 func (b *backend) prepareServer(dir string) (*replica.Config, error) {
 	if err := journal.MakeDir(b.cfg.Data); err != nil {
@@ -133,7 +87,7 @@ func (b *backend) prepareServer(dir string) (*replica.Config, error) {
 	crand.Read(seed[:])
 	return &replica.Config{
 		Zone: b.cfg.Cluster.Zone, Replicas: b.cfg.Cluster.Replicas, VerifyInterval: b.cfg.Cluster.VerifyInterval,
-		Probation: b.cfg.Cluster.Probation, MaxEntryBytes: maxEntryBytes(b.cfg),
+		Probation: b.cfg.Cluster.Probation, MaxEntryBytes: resource.MaxEntryBytes(b.cfg),
 		Store: b.store, Disk: clusterDisk{b}, Clock: b.clock.Now, Random: rand.NewChaCha8(seed),
 		FsyncLatency: func() time.Duration { return b.journal.FsyncLatency() },
 		Exit:         func() { os.Exit(1) },

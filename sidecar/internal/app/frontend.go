@@ -6,6 +6,7 @@ import (
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/config"
 	"github.com/coatcheck/coatcheck/sidecar/internal/reporting"
+	"github.com/coatcheck/coatcheck/sidecar/internal/resource"
 	"github.com/coatcheck/coatcheck/sidecar/internal/server/native"
 	"github.com/coatcheck/coatcheck/sidecar/internal/server/redis"
 	"github.com/coatcheck/coatcheck/sidecar/internal/session"
@@ -51,7 +52,7 @@ func (f *frontend) openSockets() error {
 		}
 		s, err := native.Listen(native.Config{
 			Path:           path,
-			Permissions:    socketPermissions(f.cfg, name),
+			Permissions:    resource.SocketPermissions(f.cfg, name),
 			Listener:       f.inherited.claim(path),
 			Tenant:         f.backend.tenants.MustGet(name),
 			Connections:    connQuota,

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/doctor"
+	"github.com/coatcheck/coatcheck/sidecar/internal/resource"
 	"github.com/coatcheck/coatcheck/sidecar/internal/server"
 	"github.com/coatcheck/coatcheck/sidecar/internal/server/admin"
 	"github.com/coatcheck/coatcheck/sidecar/internal/status"
@@ -52,7 +53,7 @@ const stopTimeout = 5 * time.Second
 // serveAdmin serves h on the admin address until Stop.
 func (f *frontend) serveAdmin(h http.Handler) error {
 	const name = "admin"
-	listener, err := f.listen(name, f.cfg.Admin, server.SocketPermissions{Mode: adminSocketMode})
+	listener, err := f.listen(name, f.cfg.Admin, server.SocketPermissions{Mode: resource.AdminSocketMode})
 	if err != nil {
 		return err
 	}
@@ -77,6 +78,3 @@ func (f *frontend) serveAdmin(h http.Handler) error {
 	})
 	return nil
 }
-
-// adminSocketMode is owner-only because the admin endpoint exposes all tenants.
-const adminSocketMode = 0o600

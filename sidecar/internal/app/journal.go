@@ -7,9 +7,8 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 	"github.com/coatcheck/coatcheck/sidecar/internal/config"
 	"github.com/coatcheck/coatcheck/sidecar/internal/journal"
+	"github.com/coatcheck/coatcheck/sidecar/internal/resource"
 )
-
-func hasJournal(cfg config.Config) bool { return cfg.Data != "" && !cfg.Cluster.IsAgent() }
 
 // fsyncPolicies maps the values of journal.fsync.
 var fsyncPolicies = map[string]journal.Fsync{
@@ -28,7 +27,7 @@ func (b *backend) createJournal() error {
 	if err := journal.MakeDir(b.cfg.Data); err != nil {
 		return fmt.Errorf("data directory %s: %w", b.cfg.Data, err)
 	}
-	keys, err := loadKeys(b.cfg)
+	keys, err := resource.LoadKeys(b.cfg)
 	if err != nil {
 		return err
 	}
@@ -48,18 +47,6 @@ func (b *backend) createJournal() error {
 	}
 	b.journal = journal.New(cfg, b.store)
 	return nil
-}
-
-// loadKeys returns nil if the journal is not encrypted.
-func loadKeys(cfg config.Config) (*journal.Keys, error) {
-	if cfg.Journal.KeyFile == "" {
-		return nil, nil
-	}
-	keys, err := journal.LoadKeys(cfg.Journal.KeyFile)
-	if err != nil {
-		return nil, fmt.Errorf("journal.key_file: %w", err)
-	}
-	return keys, nil
 }
 
 func (b *backend) closeJournal() error {

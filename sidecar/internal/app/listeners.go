@@ -4,11 +4,11 @@ import (
 	"fmt"
 	"net"
 	"os"
-	"slices"
 
 	"github.com/coreos/go-systemd/v22/activation"
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/config"
+	"github.com/coatcheck/coatcheck/sidecar/internal/resource"
 	"github.com/coatcheck/coatcheck/sidecar/internal/server"
 )
 
@@ -33,45 +33,6 @@ type fileListener struct {
 func (l fileListener) Close() error {
 	os.Remove(l.path)
 	return l.Listener.Close()
-}
-
-// socketPermissions returns the mode and ownership of a tenant's Unix sockets.
-func socketPermissions(cfg config.Config, tenant string) server.SocketPermissions {
-	if tenant == config.DefaultTenant {
-		return server.SocketPermissions{Mode: cfg.SocketMode, Group: cfg.SocketGroup}
-	}
-	t := cfg.Tenant(tenant)
-	return server.SocketPermissions{Mode: t.Mode, Owner: t.Owner, Group: t.Group}
-}
-
-// endpoint is an address on which the daemon listens.
-type endpoint struct {
-	setting string
-	address config.Addr
-	perms   server.SocketPermissions // applies only to Unix sockets
-}
-
-const gossipSetting, peerSetting = "cluster.bind", "cluster.peer_bind"
-
-// isInheritable reports whether the daemon would use a socket from systemd for e.
-func (e endpoint) isInheritable() bool { return e.setting != gossipSetting && e.setting != peerSetting }
-
-func listEndpoints(cfg config.Config) []endpoint {
-	tenantSocket := func(setting, tenant, path string) endpoint {
-		return endpoint{setting: setting, address: config.Addr{Network: "unix", Address: path}, perms: socketPermissions(cfg, tenant)}
-	}
-	all := []endpoint{tenantSocket("socket", config.DefaultTenant, cfg.Socket)}
-	for _, t := range cfg.Tenants {
-		all = append(all, tenantSocket("tenants."+t.Name+".socket", t.Name, t.Socket))
-	}
-	all = append(all, endpoint{setting: "admin", address: cfg.Admin, perms: server.SocketPermissions{Mode: adminSocketMode}})
-	for _, e := range cfg.RedisEndpoints() {
-		all = append(all, endpoint{setting: e.Setting, address: e.Address, perms: socketPermissions(cfg, e.Tenant)})
-	}
-	all = append(all,
-		endpoint{setting: gossipSetting, address: cfg.Cluster.Bind},
-		endpoint{setting: peerSetting, address: cfg.Cluster.PeerBind})
-	return slices.DeleteFunc(all, func(e endpoint) bool { return e.address.Address == "" })
 }
 
 // listen returns the listener for the named setting, preferring one inherited from systemd. perms
@@ -99,11 +60,11 @@ func (f *frontend) listen(name string, address config.Addr, perms server.SocketP
 func (f *frontend) inheritListeners() error {
 	f.inherited = make(inheritedListeners)
 	for i, file := range activation.Files(true) {
-		// The original descriptor stays open, so that PreflightReload can tell which sockets are systemd's.
+		// The original descriptor stays open, so that preflight.CheckReload can tell which sockets are systemd's.
 		f.onStop("inherited socket", file.Close)
 		l, err := net.FileListener(file)
 		if err != nil {
-			return fmt.Errorf("file descriptor %d from systemd is not a listening stream socket: use ListenStream=", firstInheritedDescriptor+i)
+			return fmt.Errorf("file descriptor %d from systemd is not a listening stream socket: use ListenStream=", resource.FirstInheritedDescriptor+i)
 		}
 		f.inherited[l.Addr().String()] = l
 	}
@@ -114,9 +75,7 @@ func (f *frontend) inheritListeners() error {
 // hang forever.
 func (f *frontend) rejectUnusedListeners() error {
 	for address := range f.inherited {
-		return fmt.Errorf("systemd passed a socket for %s, but no setting has this address; %s", address, unusedListenerAdvice)
+		return fmt.Errorf("systemd passed a socket for %s, but no setting has this address; %s", address, resource.UnusedListenerAdvice)
 	}
 	return nil
 }
-
-const unusedListenerAdvice = "set socket, admin, resp or a tenant's socket to the value of ListenStream=, or disable the socket unit"

@@ -2,18 +2,17 @@ package app
 
 import (
 	"fmt"
-	"path/filepath"
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
-	"github.com/coatcheck/coatcheck/sidecar/internal/config"
 	"github.com/coatcheck/coatcheck/sidecar/internal/journal"
 	"github.com/coatcheck/coatcheck/sidecar/internal/locks/liveness"
+	"github.com/coatcheck/coatcheck/sidecar/internal/resource"
 )
 
 // livenessFiles tracks which lock holders are alive across restarts.
 type livenessFiles struct {
 	*environment
-	byTenant map[string]*liveness.File // empty unless locksSurviveRestart
+	byTenant map[string]*liveness.File // empty unless resource.LocksSurviveRestart
 }
 
 // isHolderAlive reports whether the holder of a lock granted before a restart is still alive. known
@@ -31,22 +30,10 @@ func (l *livenessFiles) isHolderAlive(tenant string, h *command.Holder) (alive, 
 	return f.IsAlive(h.Client.LivenessID, h.Client.PID)
 }
 
-// locksSurviveRestart is false only for a standalone daemon without a data directory.
-func locksSurviveRestart(cfg config.Config) bool { return cfg.Data != "" || cfg.Cluster.IsAgent() }
-
-// livenessPath returns the path of a tenant's file. Without a data directory it is next to the main
-// socket, whose directory is shared with the clients and so outlives the daemon's container.
-func livenessPath(cfg config.Config, tenant string) string {
-	if cfg.Data == "" {
-		return cfg.Socket + ".liveness-" + tenant
-	}
-	return filepath.Join(cfg.Data, "liveness-"+tenant)
-}
-
 // open opens the file that tracks a tenant's lock holders across restarts, or returns
 // nil if there is no need for one.
 func (l *livenessFiles) open(tenant string) (*liveness.File, error) {
-	if !locksSurviveRestart(l.cfg) {
+	if !resource.LocksSurviveRestart(l.cfg) {
 		return nil, nil
 	}
 	location := "an agent needs a data directory or a writable socket directory"
@@ -59,7 +46,7 @@ func (l *livenessFiles) open(tenant string) (*liveness.File, error) {
 			return nil, fmt.Errorf("data directory %s: %w", l.cfg.Data, err)
 		}
 	}
-	f, err := liveness.Open(livenessPath(l.cfg, tenant))
+	f, err := liveness.Open(resource.LivenessPath(l.cfg, tenant))
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", location, err)
 	}

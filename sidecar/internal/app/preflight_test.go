@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/config"
+	"github.com/coatcheck/coatcheck/sidecar/internal/preflight"
 	"github.com/coatcheck/coatcheck/tools/dev/check"
 )
 
@@ -21,8 +22,8 @@ func writeTestFile(t *testing.T, content string, mode os.FileMode) string {
 
 func assertPreflightFails(t *testing.T, cfg config.Config, want string) {
 	t.Helper()
-	if err := Preflight(cfg, discardLogger); err == nil || !strings.Contains(err.Error(), want) {
-		t.Errorf("Preflight = %v, want an error with %q", err, want)
+	if err := preflight.Check(cfg, discardLogger); err == nil || !strings.Contains(err.Error(), want) {
+		t.Errorf("preflight.Check = %v, want an error with %q", err, want)
 	}
 }
 
@@ -61,7 +62,7 @@ func TestPreflight_PredictsStartWithoutDisturbingDaemon(t *testing.T) {
 		mistake(&cfg)
 		assertPreflightFails(t, cfg, want)
 	}
-	check.Must(t, Preflight(valid, discardLogger))
+	check.Must(t, preflight.Check(valid, discardLogger))
 	mustCall(t, dial(t, valid), "kv.set", "key", "k", "value", "w")
 
 	running.Stop()
@@ -76,7 +77,7 @@ func TestPreflight_PredictsStartWithoutDisturbingDaemon(t *testing.T) {
 			t.Errorf("Start = %v, want an error with %q", err, want)
 		}
 	}
-	check.Must(t, Preflight(valid, discardLogger))
+	check.Must(t, preflight.Check(valid, discardLogger))
 }
 
 func TestPreflight_DetectsCorruptionUnderRunningDaemon(t *testing.T) {
@@ -99,7 +100,7 @@ func TestPreflight_AcceptsPortInUseUnlessConfiguredTwice(t *testing.T) {
 	defer l.Close()
 	cfg := testConfig(t.TempDir())
 	cfg.RESP = config.Addr{Network: "tcp", Address: l.Addr().String()}
-	check.Must(t, Preflight(cfg, discardLogger))
+	check.Must(t, preflight.Check(cfg, discardLogger))
 	cfg.Admin = cfg.RESP
 	assertPreflightFails(t, cfg, "also used by admin")
 
@@ -110,7 +111,7 @@ func TestPreflight_AcceptsPortInUseUnlessConfiguredTwice(t *testing.T) {
 		assertPreflightFails(t, cfg, "also used by admin")
 	}
 	cfg.RESP.Address = net.JoinHostPort("127.0.0.1", "0")
-	check.Must(t, Preflight(cfg, discardLogger))
+	check.Must(t, preflight.Check(cfg, discardLogger))
 }
 
 // Files that root left behind would keep the daemon's user from starting.
@@ -118,7 +119,7 @@ func TestPreflight_CreatesNothing(t *testing.T) {
 	dir := t.TempDir()
 	cfg := testConfig(dir)
 	for _, cfg.Data = range []string{dir, filepath.Join(dir, "missing", "data")} {
-		check.Must(t, Preflight(cfg, discardLogger))
+		check.Must(t, preflight.Check(cfg, discardLogger))
 		if entries, err := os.ReadDir(dir); err != nil || len(entries) > 0 {
 			t.Errorf("data = %s: found %v, %v", cfg.Data, entries, err)
 		}
@@ -130,9 +131,9 @@ func TestPreflight_ChecksClusterServer(t *testing.T) {
 	tc := newTestCluster(t)
 	tc.start(0)
 	valid := tc.cfgs[0]
-	check.Must(t, Preflight(valid, discardLogger))
+	check.Must(t, preflight.Check(valid, discardLogger))
 	tc.stop(0)
-	check.Must(t, Preflight(valid, discardLogger))
+	check.Must(t, preflight.Check(valid, discardLogger))
 
 	cfg := valid
 	cfg.Cluster.Name = "renamed"

@@ -1,11 +1,10 @@
 package app
 
 import (
-	"fmt"
 	"sync"
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/membership"
-	"github.com/coatcheck/coatcheck/sidecar/internal/config"
+	"github.com/coatcheck/coatcheck/sidecar/internal/resource"
 	"github.com/coatcheck/coatcheck/sidecar/internal/server/redis"
 	"github.com/coatcheck/coatcheck/sidecar/internal/session"
 )
@@ -34,11 +33,11 @@ func (f *frontend) startRedis() error {
 		localStore = nil
 	}
 	for _, e := range endpoints {
-		password, err := readRedisPassword(e)
+		password, err := resource.ReadRedisPassword(e)
 		if err != nil {
 			return err
 		}
-		listener, err := f.listen(e.Setting, e.Address, socketPermissions(f.cfg, e.Tenant))
+		listener, err := f.listen(e.Setting, e.Address, resource.SocketPermissions(f.cfg, e.Tenant))
 		if err != nil {
 			return err
 		}
@@ -78,12 +77,4 @@ func (f *frontend) startRedis() error {
 		emit("coatcheck_resp_connections_limit", "Maximum number of Redis protocol connections (limits.connections).", int64(f.cfg.Limits.Connections))
 	}))
 	return nil
-}
-
-func readRedisPassword(e config.RedisEndpoint) (*redis.Password, error) {
-	password, err := redis.ReadPassword(e.PasswordFile)
-	if err != nil {
-		return nil, fmt.Errorf("%s_password_file: %w", e.Setting, err)
-	}
-	return password, nil
 }

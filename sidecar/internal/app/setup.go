@@ -11,28 +11,12 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 	"github.com/coatcheck/coatcheck/sidecar/internal/config"
 	"github.com/coatcheck/coatcheck/sidecar/internal/journal"
+	"github.com/coatcheck/coatcheck/sidecar/internal/resource"
 	"github.com/coatcheck/coatcheck/sidecar/internal/setup/marker"
 	"github.com/coatcheck/coatcheck/sidecar/internal/survey"
 )
 
 // This file is the daemon's part in `coatcheck cluster init` and `join`.
-
-// ErrSettingsLost is returned for a node of a cluster that is about to start as a standalone daemon. It
-// would serve empty sessions, and grant the cluster's locks a second time.
-var ErrSettingsLost = errors.New("this host has joined a cluster, but its [cluster] settings are missing")
-
-// ReadMarker returns the marker of the data directory. The error wraps ErrSettingsLost if it forbids cfg.
-func ReadMarker(cfg config.Config) (marker.Marker, error) {
-	m, err := marker.Read(cfg.Data)
-	if err != nil || cfg.Cluster.Enabled() || !m.ForbidsStandalone() {
-		return m, err
-	}
-	leave := fmt.Sprintf("empty %s and delete %v", cfg.Data, m.Cluster["secret_file"])
-	if m.Role() == config.RoleServer {
-		leave = fmt.Sprintf(`run "coatcheck cluster remove %v" on another node, %s`, m.Cluster["name"], leave)
-	}
-	return m, fmt.Errorf("%w: copy them back from %s. To leave the cluster instead, %s", ErrSettingsLost, marker.Path(cfg.Data), leave)
-}
 
 // continueJoin moves the journal of a joining host aside. If state has been stored since the command
 // counted it, the daemon stays standalone instead, and the command restores its settings.
@@ -45,7 +29,7 @@ func continueJoin(cfg *config.Config, m *marker.Marker, log *slog.Logger) error 
 	}
 	_, err := os.Lstat(filepath.Join(cfg.Data, m.Aside))
 	if hasBegun := err == nil; !hasBegun && !m.Discard {
-		keys, err := loadKeys(*cfg)
+		keys, err := resource.LoadKeys(*cfg)
 		if err != nil {
 			return err
 		}

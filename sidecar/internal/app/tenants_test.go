@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/config"
+	"github.com/coatcheck/coatcheck/sidecar/internal/preflight"
 	"github.com/coatcheck/coatcheck/tools/dev/check"
 )
 
@@ -23,7 +24,7 @@ func BenchmarkStart_Tenants(b *testing.B) {
 				})
 			}
 			for b.Loop() {
-				check.Must(b, Preflight(cfg, discardLogger))
+				check.Must(b, preflight.Check(cfg, discardLogger))
 				a, err := Start(cfg, "test", discardLogger)
 				check.Must(b, err)
 				b.StopTimer()

@@ -18,6 +18,8 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/internal/config"
 	"github.com/coatcheck/coatcheck/sidecar/internal/journal"
 	"github.com/coatcheck/coatcheck/sidecar/internal/loglimit"
+	"github.com/coatcheck/coatcheck/sidecar/internal/preflight"
+	"github.com/coatcheck/coatcheck/sidecar/internal/resource"
 	"github.com/coatcheck/coatcheck/sidecar/internal/setup"
 )
 
@@ -79,7 +81,7 @@ func serve(cmd *cobra.Command, file string, flagValues map[string]string) error 
 
 func runDaemon(ctx context.Context, cfg config.Config, log *slog.Logger, queue *loglimit.Queue, sighup <-chan os.Signal) error {
 	a, err := app.Start(cfg, Version, log)
-	if _, corrupt := errors.AsType[*journal.CorruptionError](err); corrupt || errors.Is(err, journal.ErrMissingKey) || errors.Is(err, app.ErrSettingsLost) {
+	if _, corrupt := errors.AsType[*journal.CorruptionError](err); corrupt || errors.Is(err, journal.ErrMissingKey) || errors.Is(err, resource.ErrSettingsLost) {
 		return &exitError{exitCorrupt, err}
 	}
 	if err != nil {
@@ -145,9 +147,9 @@ sockets that cannot be created.`,
 			log := newLogger(cmd.ErrOrStderr(), cfg)
 			logWarnings(log, warnings)
 			if daemonPID == 0 {
-				err = app.Preflight(cfg, log)
+				err = preflight.Check(cfg, log)
 			} else {
-				err = app.PreflightReload(cfg, daemonPID, log)
+				err = preflight.CheckReload(cfg, daemonPID, log)
 			}
 			if err != nil {
 				return wrapFailure(fmt.Errorf("%s: the daemon would fail to start:\n%w", file, err))

@@ -27,10 +27,10 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/account"
-	"github.com/coatcheck/coatcheck/sidecar/internal/app"
 	"github.com/coatcheck/coatcheck/sidecar/internal/config"
 	"github.com/coatcheck/coatcheck/sidecar/internal/fsutil"
 	"github.com/coatcheck/coatcheck/sidecar/internal/journal"
+	"github.com/coatcheck/coatcheck/sidecar/internal/resource"
 	"github.com/coatcheck/coatcheck/sidecar/internal/setup/marker"
 )
 
@@ -155,7 +155,7 @@ func (h *host) checkRedisEndpoint() error {
 
 // checkNeverClustered refuses a standalone daemon that has the traces of a node.
 func (h *host) checkNeverClustered() error {
-	if _, err := app.ReadMarker(h.cfg); err != nil {
+	if _, err := resource.ReadMarker(h.cfg); err != nil {
 		return err
 	}
 	if path := filepath.Join(h.cfg.Data, serverDir); exists(path) {

@@ -9,7 +9,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/coatcheck/coatcheck/sidecar/internal/app"
 	"github.com/coatcheck/coatcheck/sidecar/internal/cluster"
 	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/membership"
 	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/replica"
@@ -18,6 +17,7 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/internal/config"
 	"github.com/coatcheck/coatcheck/sidecar/internal/contention"
 	"github.com/coatcheck/coatcheck/sidecar/internal/fsutil"
+	"github.com/coatcheck/coatcheck/sidecar/internal/resource"
 	"github.com/coatcheck/coatcheck/sidecar/internal/survey"
 )
 
@@ -41,7 +41,7 @@ func (h *host) visit(ctx context.Context, t token) (*visitor, error) {
 	cfg.Cluster.Servers = t.Servers
 	cfg.Cluster.SecretFile = "the token"
 	log := slog.New(slog.DiscardHandler)
-	peerConfig := app.TransportConfig(cfg, log)
+	peerConfig := resource.TransportConfig(cfg, log)
 	peerConfig.Version = h.Version
 	peerConfig.IsTemporary = true
 	peerConfig.ReadSecret = func(path string) ([]byte, error) {

@@ -1,4 +1,5 @@
-package app
+// Package preflight predicts whether a daemon would start with given settings, without disturbing the one that runs.
+package preflight
 
 import (
 	"cmp"
@@ -20,36 +21,37 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/internal/fsutil"
 	"github.com/coatcheck/coatcheck/sidecar/internal/journal"
 	"github.com/coatcheck/coatcheck/sidecar/internal/locks/liveness"
+	"github.com/coatcheck/coatcheck/sidecar/internal/resource"
 	"github.com/coatcheck/coatcheck/sidecar/internal/server"
 	"github.com/coatcheck/coatcheck/sidecar/internal/server/admin"
 )
 
-// Preflight verifies the secret files, directories and addresses that cfg names. It leaves no file
+// Check verifies the secret files, directories and addresses that cfg names. It leaves no file
 // behind and does not disturb a running daemon, so it accepts whatever is merely in use. The result
 // is valid only for this process's user and mounts.
-func Preflight(cfg config.Config, log *slog.Logger) error {
-	if _, err := ReadMarker(cfg); err != nil {
+func Check(cfg config.Config, log *slog.Logger) error {
+	if _, err := resource.ReadMarker(cfg); err != nil {
 		return err
 	}
 	errs := []error{checkCredentials(cfg), checkAddresses(cfg)}
 	if cfg.Data != "" {
-		keys, err := loadKeys(cfg)
+		keys, err := resource.LoadKeys(cfg)
 		if err == nil {
 			err = checkData(cfg, keys)
 		}
 		errs = append(errs, err)
 	}
 	if cfg.Cluster.Enabled() {
-		errs = append(errs, checkCluster(TransportConfig(cfg, log)))
+		errs = append(errs, checkCluster(resource.TransportConfig(cfg, log)))
 	}
 	return errors.Join(errs...)
 }
 
-// PreflightReload is like Preflight for a daemon that will replace the one with the given PID. It
+// CheckReload is like Check for a daemon that will replace the one with the given PID. It
 // accepts only what that daemon has in use, and creates each Unix socket as a trial. The caller must
 // therefore have the daemon's user and capabilities.
-func PreflightReload(cfg config.Config, pid int, log *slog.Logger) error {
-	if err := Preflight(cfg, log); err != nil {
+func CheckReload(cfg config.Config, pid int, log *slog.Logger) error {
+	if err := Check(cfg, log); err != nil {
 		return err
 	}
 	running, err := inspectPredecessor(pid)
@@ -57,7 +59,7 @@ func PreflightReload(cfg config.Config, pid int, log *slog.Logger) error {
 		return fmt.Errorf("inspect the running daemon (stopping and starting it skips this check): %w", err)
 	}
 	errs := []error{checkListeners(cfg, running), checkLivenessFiles(cfg)}
-	if hasJournal(cfg) && !running.hasOpen(journal.LockPath(cfg.Data)) {
+	if resource.HasJournal(cfg) && !running.hasOpen(journal.LockPath(cfg.Data)) {
 		errs = append(errs, journal.CheckUnlocked(cfg.Data))
 	}
 	return errors.Join(errs...)
@@ -67,37 +69,37 @@ func checkListeners(cfg config.Config, running *predecessor) error {
 	var errs []error
 	unclaimed := slices.Clone(running.inherited)
 	inherited := slices.Concat(running.inherited...)
-	for _, e := range listEndpoints(cfg) {
-		address := e.address.Address
+	for _, e := range resource.ListEndpoints(cfg) {
+		address := e.Address.Address
 		var err error
 		switch {
-		case e.isInheritable() && slices.Contains(inherited, address):
+		case e.IsInheritable() && slices.Contains(inherited, address):
 			unclaimed = slices.DeleteFunc(unclaimed, func(candidates []string) bool { return slices.Contains(candidates, address) })
-		case e.address.Network == "unix":
-			err = server.ProbeUnix(address, e.perms, running.pid)
-		case e.setting == gossipSetting:
+		case e.Address.Network == "unix":
+			err = server.ProbeUnix(address, e.Perms, running.pid)
+		case e.Setting == resource.GossipSetting:
 			err = cmp.Or(running.checkPort("tcp", address), running.checkPort("udp", address))
 		default:
 			err = running.checkPort("tcp", address)
 		}
 		if err != nil {
-			errs = append(errs, fmt.Errorf("%s: %w", e.setting, err))
+			errs = append(errs, fmt.Errorf("%s: %w", e.Setting, err))
 		}
 	}
 	if len(unclaimed) > 0 { // the candidates may be forged, so none is named
-		errs = append(errs, errors.New("systemd passed a socket whose address no setting has; "+unusedListenerAdvice))
+		errs = append(errs, errors.New("systemd passed a socket whose address no setting has; "+resource.UnusedListenerAdvice))
 	}
 	return errors.Join(errs...)
 }
 
 func checkLivenessFiles(cfg config.Config) error {
-	if !locksSurviveRestart(cfg) {
+	if !resource.LocksSurviveRestart(cfg) {
 		return nil
 	}
-	errs := []error{checkLivenessFile(livenessPath(cfg, config.DefaultTenant))}
+	errs := []error{checkLivenessFile(resource.LivenessPath(cfg, config.DefaultTenant))}
 	for _, t := range cfg.Tenants {
 		if t.Socket != "" {
-			errs = append(errs, checkLivenessFile(livenessPath(cfg, t.Name)))
+			errs = append(errs, checkLivenessFile(resource.LivenessPath(cfg, t.Name)))
 		}
 	}
 	return errors.Join(errs...)
@@ -120,7 +122,7 @@ func checkLivenessFile(path string) error {
 func checkCredentials(cfg config.Config) error {
 	var errs []error
 	for _, e := range cfg.RedisEndpoints() {
-		_, err := readRedisPassword(e)
+		_, err := resource.ReadRedisPassword(e)
 		errs = append(errs, err)
 	}
 	if !cfg.Admin.IsZero() {
@@ -190,19 +192,19 @@ func checkAddresses(cfg config.Config) error {
 	}
 	var errs []error
 	rivals := make(map[string][]listener)
-	for _, e := range listEndpoints(cfg) {
-		err := checkAddress(e.address)
-		key, port := conflictKey(e.address)
+	for _, e := range resource.ListEndpoints(cfg) {
+		err := checkAddress(e.Address)
+		key, port := conflictKey(e.Address)
 		for _, other := range rivals[key] {
 			if port == nil || portsConflict(port, other.port) {
-				err = fmt.Errorf("%s is also used by %s; choose another address", e.address, other.setting)
+				err = fmt.Errorf("%s is also used by %s; choose another address", e.Address, other.setting)
 			}
 		}
 		if err != nil {
-			errs = append(errs, fmt.Errorf("%s: %w", e.setting, err))
+			errs = append(errs, fmt.Errorf("%s: %w", e.Setting, err))
 			continue
 		}
-		rivals[key] = append(rivals[key], listener{e.setting, port})
+		rivals[key] = append(rivals[key], listener{e.Setting, port})
 	}
 	return errors.Join(errs...)
 }

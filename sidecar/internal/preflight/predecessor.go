@@ -1,4 +1,4 @@
-package app
+package preflight
 
 import (
 	"errors"
@@ -12,10 +12,9 @@ import (
 	"syscall"
 
 	"github.com/prometheus/procfs"
-)
 
-// firstInheritedDescriptor is SD_LISTEN_FDS_START.
-const firstInheritedDescriptor = 3
+	"github.com/coatcheck/coatcheck/sidecar/internal/resource"
+)
 
 // predecessor is the running daemon that a reload replaces. It is observed through /proc, because
 // the daemon's user may not be allowed to connect to a socket that systemd created.
@@ -99,7 +98,7 @@ func listBoundSockets() (map[string][]boundSocket, error) {
 	return ports, nil
 }
 
-// listInherited relies on inheritListeners, which keeps the original descriptors open.
+// listInherited relies on package app, which keeps the original descriptors open.
 func (p *predecessor) listInherited() (addresses [][]string, err error) {
 	environment, err := os.ReadFile(fmt.Sprintf("/proc/%d/environ", p.pid))
 	if err != nil {
@@ -119,7 +118,7 @@ func (p *predecessor) listInherited() (addresses [][]string, err error) {
 		candidatesByInode[s.inode] = []string{s.address.String()}
 	}
 	for i := range count {
-		if candidates, found := candidatesByInode[socketInode(p.files[firstInheritedDescriptor+i])]; found {
+		if candidates, found := candidatesByInode[socketInode(p.files[resource.FirstInheritedDescriptor+i])]; found {
 			addresses = append(addresses, candidates)
 		}
 	}

@@ -2,8 +2,7 @@
 // step may register a stop hook, and Stop runs the hooks in reverse order. Multiple apps can run in
 // one process.
 //
-// The backend executes commands, the frontend serves clients, and the housekeeper and the gcTuner run
-// in the background.
+// The backend executes commands, the frontend serves clients, and the housekeeper runs in the background.
 package app
 
 import (
@@ -96,7 +95,6 @@ func (a *App) startComponents() error {
 		front.redisMetrics = redis.NewMetrics(a.registry)
 	}
 	front.reporter = front.newReporter()
-	gc := &gcTuner{environment: a.environment, store: back.store}
 	housekeeping := &housekeeper{environment: a.environment, backend: back, frontend: front, reporter: front.reporter}
 	metrics := &daemonMetrics{backend: back, frontend: front}
 	a.registry.MustRegister(
@@ -106,7 +104,7 @@ func (a *App) startComponents() error {
 	)
 	relaxTimers()
 	steps := []func() error{
-		gc.start,
+		back.startGCTuner,
 		front.openSockets,
 		housekeeping.start,
 		// These serve during the replay, so that clients and probes learn that the daemon is starting.

@@ -9,6 +9,7 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/internal/cluster/replica"
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 	"github.com/coatcheck/coatcheck/sidecar/internal/endings"
+	"github.com/coatcheck/coatcheck/sidecar/internal/gctuner"
 	"github.com/coatcheck/coatcheck/sidecar/internal/journal"
 	"github.com/coatcheck/coatcheck/sidecar/internal/locks"
 	"github.com/coatcheck/coatcheck/sidecar/internal/locks/liveness"
@@ -110,6 +111,12 @@ func (b *backend) create() error {
 		lockConfig.PollInterval = waiterPollInterval
 	}
 	b.locker = locks.New(replayGuard{b.nearCache, &b.loaded}, lockConfig)
+	return nil
+}
+
+func (b *backend) startGCTuner() error {
+	cfg := gctuner.Config{Store: b.store, Cluster: b.cfg.Cluster, Replayed: b.replayed}
+	b.runUntilStop("garbage collector", func(ctx context.Context) { gctuner.Run(ctx, cfg) })
 	return nil
 }
 

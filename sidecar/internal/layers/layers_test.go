@@ -30,7 +30,7 @@ var layers = [][]string{
 	{"config", "account"},
 	{"fastcgi"},
 	{"migrate", "resource"},
-	{"doctor", "reporting", "preflight"},
+	{"doctor", "reporting", "preflight", "gctuner"},
 	{"app"},
 	{"setup"},
 	{"cli"},

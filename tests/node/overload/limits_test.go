@@ -135,7 +135,7 @@ func partialFrame(n uint32) []byte {
 	return append(binary.BigEndian.AppendUint32(nil, n), 0x94, 0, 2)
 }
 
-// gcHeadroom allows for uncollected garbage (see sidecar/internal/app/gc.go) and for freed memory
+// gcHeadroom allows for uncollected garbage (see sidecar/internal/gctuner) and for freed memory
 // that has not been returned to the kernel.
 const gcHeadroom = 160 << 20
 

@@ -1,4 +1,4 @@
-package app
+package gctuner
 
 import (
 	"testing"

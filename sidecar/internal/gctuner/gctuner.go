@@ -1,4 +1,12 @@
-package app
+// Package gctuner adapts Go's garbage collector to the size of the store.
+//
+// A small heap should not be collected constantly, a large one should not hold much garbage, and the
+// process must fit the sizing rule. GOGC is only a ratio, and GOMEMLIMIT does not tell garbage from live
+// data, so the daemon sets both after every collection. Go never moves an object, so the survivors of an
+// old value size pin mostly empty spans; that fragmentation is charged to the cache until the store has
+// copied them. The store must use no weak pointers, and so not package unique: dereferencing one can block
+// until a collection has finished marking.
+package gctuner
 
 import (
 	"context"
@@ -7,6 +15,7 @@ import (
 	"runtime"
 	"runtime/debug"
 	"runtime/metrics"
+	"sync"
 	"time"
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
@@ -15,12 +24,6 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/internal/store"
 )
 
-// A small heap should not be collected constantly, a large one should not hold much garbage, and the
-// process must fit the sizing rule. GOGC is only a ratio, and GOMEMLIMIT does not tell garbage from live
-// data, so the daemon sets both after every collection. Go never moves an object, so the survivors of an
-// old value size pin mostly empty spans; that fragmentation is charged to the cache until the store has
-// copied them. The store must use no weak pointers, and so not package unique: dereferencing one can block
-// until a collection has finished marking.
 const (
 	// The base headroom keeps a small daemon from collecting constantly. An agent gets the minimum:
 	// it runs on every web host, and has little live memory to scan.
@@ -141,42 +144,45 @@ func (p gcPolicy) excessFragmentation(h heapUsage) int64 {
 	return max(0, h.unused-collected-max(p.storeLimit/16, minToleratedFragmentation))
 }
 
-// gcTuner adapts the garbage collector to the size of the store.
-type gcTuner struct {
-	*environment
-	store *store.Store
+// Config describes the daemon whose heap is tuned.
+type Config struct {
+	Store    *store.Store
+	Cluster  config.Cluster
+	Replayed <-chan struct{} // closed once the journal has been replayed
 }
 
-// start starts adjusting the garbage collector. Setting GOGC or GOMEMLIMIT disables that,
-// but not the release of memory.
-func (g *gcTuner) start() error {
-	stopReleasing := startBackground(g.releaseMemory)
-	stopTuning := func() {}
+type tuner struct {
+	store    *store.Store
+	policy   gcPolicy
+	replayed <-chan struct{}
+}
+
+// Run adjusts the garbage collector until ctx is canceled, and then restores Go's defaults. Setting GOGC or
+// GOMEMLIMIT disables that, but not the release of memory.
+func Run(ctx context.Context, cfg Config) {
+	g := &tuner{store: cfg.Store, policy: newGCPolicy(cfg.Store.Limit(), cfg.Cluster), replayed: cfg.Replayed}
+	var running sync.WaitGroup
 	if os.Getenv("GOGC") == "" && os.Getenv("GOMEMLIMIT") == "" {
-		policy := newGCPolicy(g.store.Limit(), g.cfg.Cluster)
-		stopTuning = startBackground(func(ctx context.Context) { g.tune(ctx, policy) })
+		running.Go(func() { g.tune(ctx) })
 	}
-	g.onStop("garbage collector", func() error {
-		stopTuning()
-		stopReleasing()
-		return nil
-	})
-	return nil
+	g.releaseMemory(ctx)
+	running.Wait()
 }
 
 // tune applies the policy after every collection, until ctx is canceled.
-func (g *gcTuner) tune(ctx context.Context, policy gcPolicy) {
+func (g *tuner) tune(ctx context.Context) {
 	defer debug.SetGCPercent(runtimeGCPercent)
 	defer debug.SetMemoryLimit(math.MaxInt64)
 	for {
 		collected := make(chan struct{})
 		runtime.AddCleanup(new(*byte), func(c chan struct{}) { close(c) }, collected)
 		heap := readHeapUsage()
-		debug.SetMemoryLimit(policy.softLimit(heap))
-		if g.loaded.Load() {
-			debug.SetGCPercent(policy.percent(heap))
-			g.store.SetFragmentation(policy.excessFragmentation(heap))
-		} else {
+		debug.SetMemoryLimit(g.policy.softLimit(heap))
+		select {
+		case <-g.replayed:
+			debug.SetGCPercent(g.policy.percent(heap))
+			g.store.SetFragmentation(g.policy.excessFragmentation(heap))
+		default:
 			debug.SetGCPercent(replayGCPercent)
 		}
 		select {
@@ -189,7 +195,7 @@ func (g *gcTuner) tune(ctx context.Context, policy gcPolicy) {
 
 // releaseMemory returns memory to the kernel after replay and whenever the store has shrunk, until
 // ctx is canceled. An idle Go process would take minutes to collect it, and more to release it.
-func (g *gcTuner) releaseMemory(ctx context.Context) {
+func (g *tuner) releaseMemory(ctx context.Context) {
 	select {
 	case <-ctx.Done():
 		return
@@ -220,9 +226,8 @@ func (g *gcTuner) releaseMemory(ctx context.Context) {
 
 // defragmentIfDue relocates the store's entries once their survivors pin too many heap spans. incurable is the
 // fragmentation that the previous run has left, which must not cause another. It returns the next such value.
-func (g *gcTuner) defragmentIfDue(ctx context.Context, incurable int64) int64 {
-	policy := newGCPolicy(g.store.Limit(), g.cfg.Cluster)
-	excess := policy.excessFragmentation(readHeapUsage())
+func (g *tuner) defragmentIfDue(ctx context.Context, incurable int64) int64 {
+	excess := g.policy.excessFragmentation(readHeapUsage())
 	tolerated := max(g.store.Limit(), g.store.Size(), minToleratedFragmentation) / defragmentDivisor
 	if excess-incurable < tolerated {
 		return min(excess, incurable)
@@ -231,5 +236,5 @@ func (g *gcTuner) defragmentIfDue(ctx context.Context, incurable int64) int64 {
 		g.store.Defragment(shard)
 	}
 	debug.FreeOSMemory()
-	return policy.excessFragmentation(readHeapUsage())
+	return g.policy.excessFragmentation(readHeapUsage())
 }

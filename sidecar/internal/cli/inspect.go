@@ -35,18 +35,17 @@ func (l *listOptions) printEndedSessions(cmd *cobra.Command, params wire.Pairs) 
 	if l.json {
 		return printJSON(out, history)
 	}
-	var rows []row
-	for _, s := range history.Sessions {
-		rows = append(rows, row{
-			"time": formatTime(s.EndedAt), "handle": s.Handle, "cause": s.Cause, "by": s.By, "successor": s.Successor,
-			"label": s.Label, "prefix": s.Prefix, "user": s.User,
-		})
-	}
-	if err := printTable(out, "TIME:time,HANDLE:handle,CAUSE:cause,BY:by,NEW HANDLE:successor,LABEL:label,PREFIX:prefix,USER:user", rows); err != nil {
+	headings := []string{"TIME", "HANDLE", "CAUSE", "BY", "NEW HANDLE", "LABEL", "PREFIX", "USER"}
+	if err := printColumns(out, headings, history.Sessions, func(s wire.EndedSession) []string {
+		return []string{
+			formatTime(s.EndedAt), formatName(s.Handle), formatName(s.Cause), formatName(s.By), formatName(s.Successor),
+			formatName(s.Label), formatName(s.Prefix), formatName(s.User),
+		}
+	}); err != nil {
 		return err
 	}
 	lines := []string{""}
-	if len(rows) == l.limit {
+	if len(history.Sessions) == l.limit {
 		lines = append(lines, fmt.Sprintf("only the last %d are shown (--limit)", l.limit))
 	}
 	for _, server := range history.Servers {
@@ -115,9 +114,13 @@ func printSession(w io.Writer, s wire.SessionDataRow) error {
 	if !isReadable {
 		tree = fmt.Sprintf("The %d bytes are encrypted, or in a format other than PHP's serialization and JSON.\n", s.Size)
 	}
-	err := printTable(w, "TENANT:tenant,PREFIX:prefix,BYTES:size,EXPIRES IN:ttl_ms,LOCKED:locked,LABEL:label,USER:user", []row{{
-		"tenant": s.Tenant, "prefix": s.Prefix, "size": s.Size, "ttl_ms": s.TTLMillis, "locked": s.Locked, "label": s.Label, "user": s.User,
-	}})
+	headings := []string{"TENANT", "PREFIX", "BYTES", "EXPIRES IN", "LOCKED", "LABEL", "USER"}
+	err := printColumns(w, headings, []wire.SessionRow{s.SessionRow}, func(s wire.SessionRow) []string {
+		return []string{
+			formatName(s.Tenant), formatName(s.Prefix), fmt.Sprint(s.Size), formatMillis(s.TTLMillis), formatBool(s.Locked),
+			formatName(s.Label), formatName(s.User),
+		}
+	})
 	if err == nil {
 		_, err = fmt.Fprint(w, "\n", tree)
 	}
@@ -146,17 +149,12 @@ sizes estimate memory. With more buckets than --limit, they can be too low.`,
 		if len(buckets) == *limit {
 			cmd.PrintErrf("coatcheck: only the largest %d are shown (--limit)\n", *limit)
 		}
-		var rows []row
-		for _, b := range buckets {
-			rows = append(rows, row{"bucket": verbatim(quoteIfNeeded(b.Bucket)), "entries": b.Entries, "bytes": b.Bytes, "size": verbatim(status.FormatSize(b.Bytes))})
-		}
-		return printTable(cmd.OutOrStdout(), "ENTRIES:entries,BYTES:bytes,SIZE:size,BUCKET:bucket", rows)
+		return printColumns(cmd.OutOrStdout(), []string{"ENTRIES", "BYTES", "SIZE", "BUCKET"}, buckets, func(b wire.BucketRow) []string {
+			return []string{fmt.Sprint(b.Entries), fmt.Sprint(b.Bytes), status.FormatSize(b.Bytes), quoteIfNeeded(b.Bucket)}
+		})
 	}
 	return cmd
 }
-
-// verbatim is a cell that is already formatted.
-type verbatim string
 
 func (k *kvOptions) newLargest() *cobra.Command {
 	cmd := &cobra.Command{
@@ -178,22 +176,24 @@ sizes include the key and its overhead, and are those after compression.`,
 		if err := k.requestInto(cmd.Context(), "kv.largest", params, &values); err != nil {
 			return err
 		}
+		if !k.json {
+			return printColumns(cmd.OutOrStdout(), []string{"SIZE", "TYPE", "EXPIRES IN", "BUCKET", "KEY"}, values, formatValueRow)
+		}
 		objects := []wire.Pairs{}
-		var rows []row
 		for _, v := range values {
 			objects = append(objects, append(wire.Fields("bucket", v.Bucket, "type", v.Type, "bytes", v.Bytes, "ttl_ms", v.TTLMillis), bytesEntry("key", v.Key)))
-			r := row{"bucket": verbatim(quoteIfNeeded(v.Bucket)), "key": string(v.Key), "type": v.Type, "size": verbatim(status.FormatSize(v.Bytes))}
-			if v.TTLMillis != nil {
-				r["ttl_ms"] = *v.TTLMillis
-			}
-			rows = append(rows, r)
 		}
-		if k.json {
-			return printJSON(cmd.OutOrStdout(), objects)
-		}
-		return printTable(cmd.OutOrStdout(), "SIZE:size,TYPE:type,EXPIRES IN:ttl_ms,BUCKET:bucket,KEY:key", rows)
+		return printJSON(cmd.OutOrStdout(), objects)
 	}
 	return cmd
+}
+
+func formatValueRow(v wire.ValueRow) []string {
+	expiresIn := "-"
+	if v.TTLMillis != nil {
+		expiresIn = formatMillis(*v.TTLMillis)
+	}
+	return []string{status.FormatSize(v.Bytes), formatName(v.Type), expiresIn, quoteIfNeeded(v.Bucket), formatName(string(v.Key))}
 }
 
 // suggestBuckets tells where to look after a scan has found nothing.

@@ -45,6 +45,16 @@ func escapeControls(text string) string {
 	return escaped.String()
 }
 
+// stripControlChars prevents terminal escape injection through client-supplied names.
+func stripControlChars(s string) string {
+	return strings.Map(func(r rune) rune {
+		if unicode.IsControl(r) {
+			return -1
+		}
+		return r
+	}, s)
+}
+
 // printValue prints entry as a JSON object if --json is set, and text otherwise.
 func (r *remote) printValue(cmd *cobra.Command, entry wire.Pair, text any) error {
 	if r.json {
@@ -97,6 +107,13 @@ func formatName(s string) string {
 	return quoteIfNeeded(s)
 }
 
+func formatBool(b bool) string {
+	if b {
+		return "yes"
+	}
+	return "no"
+}
+
 // formatCell formats a response field. By protocol convention, fields ending in _ms are durations.
 func formatCell(key string, value any) string {
 	switch v := value.(type) {
@@ -105,10 +122,7 @@ func formatCell(key string, value any) string {
 	case string:
 		return formatName(v)
 	case bool:
-		if v {
-			return "yes"
-		}
-		return "no"
+		return formatBool(v)
 	}
 	if strings.HasSuffix(key, "_ms") {
 		return formatMillis(toInt64(value))
@@ -116,22 +130,28 @@ func formatCell(key string, value any) string {
 	return fmt.Sprint(value)
 }
 
-// printTable prints aligned rows. columns is a comma-separated list of HEADING:key pairs.
+// printTable prints decoded maps. columns is a comma-separated list of HEADING:key pairs.
 func printTable(w io.Writer, columns string, list []row) error {
-	table := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	var headings, keys []string
 	for column := range strings.SplitSeq(columns, ",") {
 		heading, key, _ := strings.Cut(column, ":")
 		headings = append(headings, heading)
 		keys = append(keys, key)
 	}
-	fmt.Fprintln(table, strings.Join(headings, "\t"))
-	for _, r := range list {
-		cells := make([]string, len(keys))
-		for i, key := range keys {
-			cells[i] = formatCell(key, r[key])
+	return printColumns(w, headings, list, func(r row) (cells []string) {
+		for _, key := range keys {
+			cells = append(cells, formatCell(key, r[key]))
 		}
-		fmt.Fprintln(table, strings.Join(cells, "\t"))
+		return cells
+	})
+}
+
+// printColumns prints one aligned line for each item. The cells must have no control characters.
+func printColumns[T any](w io.Writer, headings []string, items []T, formatCells func(T) []string) error {
+	table := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
+	fmt.Fprintln(table, strings.Join(headings, "\t"))
+	for _, item := range items {
+		fmt.Fprintln(table, strings.Join(formatCells(item), "\t"))
 	}
 	return table.Flush()
 }

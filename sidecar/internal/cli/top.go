@@ -5,11 +5,9 @@ import (
 	"errors"
 	"io"
 	"slices"
-	"strings"
 	"text/tabwriter"
 	"text/template"
 	"time"
-	"unicode"
 
 	"github.com/spf13/cobra"
 
@@ -50,16 +48,6 @@ var topTemplate = template.Must(template.New("").Funcs(template.FuncMap{
 	"count": status.FormatCount, "size": status.FormatSize, "duration": status.FormatMillis, "name": formatName, "sparkline": sparkline,
 	"sanitize": stripControlChars,
 }).Parse(topTemplateText))
-
-// stripControlChars prevents terminal escape injection through client-supplied names.
-func stripControlChars(s string) string {
-	return strings.Map(func(r rune) rune {
-		if unicode.IsControl(r) {
-			return -1
-		}
-		return r
-	}, s)
-}
 
 // topReport is the data of top.
 type topReport struct {

@@ -18,6 +18,7 @@
 #include "php_coatcheck.h"
 #include "php_coatcheck_compat.h"
 #include "coatcheck_arginfo.h"
+#include "src/ini.h"
 #include "src/log_limit.h"
 #include "src/session/migration.h"
 #include "src/session/session.h"

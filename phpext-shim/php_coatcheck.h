@@ -2,7 +2,6 @@
 #define PHP_COATCHECK_H
 
 #include "php.h"
-#include "src/ini.h"
 #include "src/settings.h"
 
 /* Written by tools/packaging/version.sh. */
@@ -22,7 +21,7 @@ ZEND_BEGIN_MODULE_GLOBALS(coatcheck)
 	char created_id[COAT_ID_MAX + 1];    /* the last session that this request created */
 	bool has_read_session;               /* this request has read a session that it did not create */
 	coat_settings settings;              /* from INI directives */
-	coat_ini_error *ini_errors;
+	struct coat_ini_error *ini_errors;
 	zend_long near_cache_hits;
 ZEND_END_MODULE_GLOBALS(coatcheck)
 

@@ -40,22 +40,6 @@ static void coat_record_ini_error(const char *directive, const char *message, bo
 	}
 }
 
-/* Omits the options of an address, because one that is left over from Redis can contain its password. */
-static void coat_format_ini_error(
-	const char *directive, const char *value, const char *expected, char *message, size_t size)
-{
-	snprintf(message, size, "%s = \"%.*s\" is invalid; expected %s", directive, (int)MIN(strcspn(value, "?"), 120),
-		value, expected);
-}
-
-void coat_describe_invalid_setting(const char *directive, char *message, size_t size)
-{
-	const char *value = zend_ini_string((char *)directive, strlen(directive), 0);
-	const char *expected = strcmp(directive, "coatcheck.socket") == 0 ? COAT_VALID_SOCKETS : COAT_VALID_PREFIXES;
-
-	coat_format_ini_error(directive, value, expected, message, size);
-}
-
 /* Makes every use of socket or prefix fail. Returns false for any other setting. */
 static bool coat_invalidate_setting(coat_settings *settings, const char *name)
 {

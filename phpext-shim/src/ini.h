@@ -21,9 +21,6 @@ void coat_check_ini_names(void);
 /* Logs the errors that this worker has not logged yet. */
 void coat_log_ini_errors(void);
 
-/* Writes why the current value of coatcheck.socket or coatcheck.prefix is invalid. */
-void coat_describe_invalid_setting(const char *directive, char *message, size_t size);
-
 void coat_ini_errors_free(coat_ini_error *errors);
 
 #endif

@@ -1,6 +1,8 @@
+#include "src/settings.h"
 #include "php_coatcheck.h"
 #include "src/save_path.h"
 #include "ext/standard/url.h"
+#include "php_ini.h"
 #include "zend_strtod.h"
 #include <sys/stat.h>
 
@@ -236,6 +238,21 @@ static bool coat_apply_save_path(coat_settings *settings, const char *save_path,
 		options += length;
 	}
 	return true;
+}
+
+/* Omits the options of an address, because one that is left over from Redis can contain its password. */
+void coat_format_ini_error(const char *directive, const char *value, const char *expected, char *message, size_t size)
+{
+	snprintf(message, size, "%s = \"%.*s\" is invalid; expected %s", directive, (int)MIN(strcspn(value, "?"), 120),
+		value, expected);
+}
+
+void coat_describe_invalid_setting(const char *directive, char *message, size_t size)
+{
+	const char *value = zend_ini_string((char *)directive, strlen(directive), 0);
+	const char *expected = strcmp(directive, "coatcheck.socket") == 0 ? COAT_VALID_SOCKETS : COAT_VALID_PREFIXES;
+
+	coat_format_ini_error(directive, value, expected, message, size);
 }
 
 bool coat_settings_load(coat_settings *settings, const char *save_path, char *error, size_t size)

@@ -55,6 +55,12 @@ const char *coat_setting_set(coat_settings *settings, const char *name, const ch
 /* Returns the INI value, which is also the `policy` parameter of session.open. */
 const char *coat_lock_failure_name(zend_long failure);
 
+/* Writes that a directive has an invalid value. `expected` is a result of coat_setting_set(). */
+void coat_format_ini_error(const char *directive, const char *value, const char *expected, char *message, size_t size);
+
+/* Writes why the current value of coatcheck.socket or coatcheck.prefix is invalid. */
+void coat_describe_invalid_setting(const char *directive, char *message, size_t size);
+
 /* Applies save_path on top of the INI settings. On failure, returns false and fills `error`. */
 bool coat_settings_load(coat_settings *settings, const char *save_path, char *error, size_t error_size);
 

@@ -75,10 +75,13 @@ check_c() {
         --enable=warning,performance,portability --suppressions-list=tools/ci/cppcheck.txt "${sources[@]}"
 }
 
-# A source file and its header count as one module. tsort fails if modules include each other.
+# A source file and its header count as one module. tsort fails if modules include each other. Including
+# one of the headers outside src/ counts as including all that it does.
 check_c_includes() {
-    (cd phpext-shim && grep -r --include='*.[ch]' '^#include "src/' src) |
-        sed -E 's/\.[ch]:#include "(.*)\.h"/ \1/' | tsort >/dev/null
+    (cd phpext-shim && grep -rHE --include='*.[ch]' '^#include "(src/|php_coatcheck)' src php_coatcheck*.h) |
+        sed -E 's/\.[ch]:#include "(.*)\.h"/ \1/' |
+        grep -vx 'src/settings php_coatcheck' | # the globals contain the settings, and settings.c reads them
+        tsort >/dev/null
 }
 
 check_php() {

@@ -116,7 +116,7 @@ class Keyspace
         }
         $this->recognizeLocks($keys);
         $this->noteInvalidations($keys);
-        if (count($keys) > 1 && count($keys) <= Client::MAX_KEYS && $this->connection->supports(Protocol::SINCE_0_2)) {
+        if (count($keys) > 1 && count($keys) <= Client::MAX_KEYS) {
             $response = $this->connection->send([['kv.mdel', $this->locateAll($keys)]])[0] ?? null;
             if (is_array($response)) {
                 return array_combine($keys, $response);

@@ -128,7 +128,7 @@ func TestAlerts_CertificateExpiring(t *testing.T) {
 	}
 	cl := startCluster(t, config{servers: 1, agents: 1, beforeStart: func(n *node) {
 		issueCertificate(n, 15)
-		n.tls = fmt.Sprintf("cluster_id = 'shop'\ntls_ca = '%s/ca.pem'\ntls_cert = '%[1]s/%[2]s.pem'\ntls_key = '%[1]s/%[2]s-key.pem'\n", dir, n)
+		n.tls = fmt.Sprintf("tls_ca = '%s/ca.pem'\ntls_cert = '%[1]s/%[2]s.pem'\ntls_key = '%[1]s/%[2]s-key.pem'\n", dir, n)
 	}})
 	monitor := newAlertMonitor(cl)
 	for _, n := range cl.nodes {

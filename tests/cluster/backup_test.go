@@ -182,7 +182,8 @@ func TestBackup_SurvivesLeaderKillAndRestoresIntoNewCluster(t *testing.T) {
 	for i := range values {
 		s.agent.MustCall("kv.setnx", "key", fmt.Sprint("value", i), "value", value)
 	}
-	s.acquireLock("held")
+	s.agent.MustCall("lock.acquire", "name", "held", "token", "job", "lease_ms", 3_600_000)
+	s.acquireLock("without a lease")
 	s.agent.seedCache()
 	const destroyed = "destroyed00000000000000000000000"
 	s.agent.MustCall("session.commit", "id", destroyed, "data", "secret", "ttl_ms", 3_600_000)
@@ -254,6 +255,7 @@ func TestBackup_SurvivesLeaderKillAndRestoresIntoNewCluster(t *testing.T) {
 	harness.RequireError(t, "a stale write to a destroyed session", err, client.Refused, "destroyed")
 	_, err = s.agent.Call("lock.acquire", "name", "held", "token", "other")
 	harness.RequireError(t, "acquiring a lock that was held", err, client.Busy, "wait_timeout")
+	s.acquireLock("without a lease")
 	if token := s.acquireLock("after the backup"); token <= lastToken {
 		t.Errorf("fencing token %d follows %d", token, lastToken)
 	}
@@ -338,6 +340,7 @@ func TestRecover_FromOneOfThreeIgnoresOldServer(t *testing.T) {
 	old.mustStop()
 	s.writeSessions(2)
 	s.agent.seedCache()
+	s.acquireLock("held")
 	lastToken := s.acquireLock("released")
 	s.agent.MustCall("lock.force_release", "name", "released")
 	s.mustRun(survivor, 1, "another daemon uses this directory", "cluster", "recover", "--key-file", s.keyFile)
@@ -352,6 +355,8 @@ func TestRecover_FromOneOfThreeIgnoresOldServer(t *testing.T) {
 	s.foundNewCluster()
 	s.requireSessions(2)
 	s.agent.checkCacheDropped()
+	_, err := s.agent.Call("lock.acquire", "name", "held", "token", "other")
+	harness.RequireError(t, "acquiring a lock that was held", err, client.Busy, "wait_timeout")
 	if token := s.acquireLock("released"); token <= lastToken {
 		t.Errorf("fencing token %d follows %d", token, lastToken)
 	}

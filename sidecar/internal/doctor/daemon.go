@@ -243,7 +243,7 @@ func (d *daemon) checkDisk(c check) {
 		c.warn(fix, "%s, but the journal and the next snapshot need up to %s", free, formatBytes(needed))
 	case disk.SkipsSyncs:
 		c.warn(fixSlowDisk, "the disk of %s was slow within the last minute, so responses have stopped waiting for it, "+
-			"and a power failure could undo them; fsync now takes %d ms", disk.Directory, disk.FsyncMS)
+			"and a power failure could undo them; fsync takes %d ms", disk.Directory, disk.FsyncMS)
 	case disk.SyncsWrites && disk.FsyncMS >= slowFsyncMS:
 		c.warn(fixSlowDisk, "fsync takes %d ms in %s, and every write waits for it", disk.FsyncMS, disk.Directory)
 	case disk.FsyncMS >= slowBackgroundFsyncMS:

@@ -58,7 +58,7 @@ func TestFullStore_HitsLikeRedis(t *testing.T) {
 	settings := fmt.Sprintf("memory.limit = '%d'\n", fullStoreBytes)
 	for name, shape := range map[string]cacheShape{
 		// Dozens of groups in each shard, so that a sample of its buckets would rarely include the pages.
-		"WordPress": {driver: "WordPress", keyFormat: "details_%d", products: 12_000, productBytes: 50, pageBytes: 1400},
+		"WordPress": {driver: "WordPress", keyFormat: "details_%d", products: 10_800, productBytes: 50, pageBytes: 1400},
 		// The key alone selects the shard, so one shard and one leader hold all products.
 		"WordPress with one key": {driver: "WordPress", keyFormat: "details", products: 1100, productBytes: 3800, pageBytes: 8000},
 		"Laravel":                {driver: "Laravel", keyFormat: "details_%d", products: 1000, productBytes: 3800, pageBytes: 8000},

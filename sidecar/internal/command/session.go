@@ -14,6 +14,8 @@ type SessionOpen struct {
 
 	// ReadIfBusy returns the data even if another client holds the lock.
 	ReadIfBusy bool `cbor:"3,keyasint,omitzero"`
+	// WritesIfBusy means that the client loses nothing without the lock, so it waits no longer than it asks.
+	WritesIfBusy bool `cbor:"-"`
 	// Generation identifies the session that the client is waiting for, as an inode does a file: it
 	// changes when the ID is destroyed. It is from the last Busy response, or 0.
 	Generation uint64 `cbor:"4,keyasint,omitzero"`

@@ -27,7 +27,7 @@ func describeOpened(open *command.SessionOpen, r command.Result) openedSession {
 // may have ended already.
 func (l *Locker) MinWait(cmd command.Acquirer) time.Duration {
 	open, isSession := cmd.(*command.SessionOpen)
-	if isCluster := l.cfg.PollInterval > 0; isCluster && isSession && open.Response.ExpiresAt != 0 {
+	if isCluster := l.cfg.PollInterval > 0; isCluster && isSession && !open.WritesIfBusy && open.Response.ExpiresAt != 0 {
 		return lateReleaseWait
 	}
 	return 0

@@ -426,5 +426,6 @@ func TestLockRun_IgnoresMaxHold(t *testing.T) {
 		return locks[0].Holders[0].HeldMs > 4000, fmt.Sprint(locks)
 	})
 	s.signal(syscall.SIGKILL)
+	s.in.Close() // let the child exit
 	eventually(t, "the lock is free", func() (bool, string) { return len(sh.locks()) == 0, fmt.Sprint(sh.locks()) })
 }

@@ -15,6 +15,7 @@ import (
 
 func TestLiveCopy_StartsWithEarlierSessions(t *testing.T) {
 	check.Slow(t)
+	harness.SkipAgentRun(t, "only a standalone daemon starts from such a copy")
 	t.Parallel()
 	d := harness.StartDaemon(t, "data = 'DIR/data'")
 	var written atomic.Int64

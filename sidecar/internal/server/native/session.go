@@ -66,12 +66,13 @@ func sessionOpen(c *conn, req wire.SessionOpenRequest) (wire.SessionOpenResponse
 	c.lockRequest.Framework = contention.ParseFramework(req.Framework)
 	cmd := &c.reused.open
 	*cmd = command.SessionOpen{
-		Header:      header,
-		Claim:       command.Claim{Token: req.Token, Lease: locks.Milliseconds(req.LeaseMillis), Client: c.clientInfoFor(req.Route)},
-		ReadIfBusy:  readIfBusy,
-		SameRequest: req.SameRequest,
-		ReadOnly:    req.ReadOnly,
-		Wait:        locks.Milliseconds(req.WaitMillis),
+		Header:       header,
+		Claim:        command.Claim{Token: req.Token, Lease: locks.Milliseconds(req.LeaseMillis), Client: c.clientInfoFor(req.Route)},
+		ReadIfBusy:   readIfBusy,
+		WritesIfBusy: string(req.Policy) == "unlocked",
+		SameRequest:  req.SameRequest,
+		ReadOnly:     req.ReadOnly,
+		Wait:         locks.Milliseconds(req.WaitMillis),
 	}
 	client := cmd.Client
 	id := string(req.ID)

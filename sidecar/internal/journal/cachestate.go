@@ -2,7 +2,6 @@ package journal
 
 import (
 	"errors"
-	"io"
 	"io/fs"
 	"log/slog"
 	"os"
@@ -40,15 +39,10 @@ type cacheKeeper struct {
 }
 
 func (k *cacheKeeper) load() error {
-	f, err := k.dir.open(cacheStateName, os.O_RDONLY)
+	b, err := k.dir.readAt(cacheStateName, 0, int64(len(cacheStale)))
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
-	if err != nil {
-		return err
-	}
-	defer f.Close()
-	b, err := io.ReadAll(io.LimitReader(f, int64(len(cacheStale))))
 	if k.saved = cacheState(b); k.saved != cacheCurrent && k.saved != cacheUnsynced && k.saved != cacheRestored {
 		k.saved = cacheStale
 	}

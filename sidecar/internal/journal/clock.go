@@ -5,7 +5,6 @@ import (
 	"encoding/binary"
 	"errors"
 	"hash/crc32"
-	"io"
 	"io/fs"
 	"log/slog"
 	"os"
@@ -44,15 +43,10 @@ func encodeClock(r clock.Reading) []byte {
 
 // readClock returns the last saved reading. ok is false if the file is missing or invalid.
 func (d directory) readClock() (r clock.Reading, ok bool, err error) {
-	f, err := d.open(clockName, os.O_RDONLY)
+	b, err := d.readAt(clockName, 0, clockSize)
 	if errors.Is(err, fs.ErrNotExist) {
 		return r, false, nil
 	}
-	if err != nil {
-		return r, false, err
-	}
-	defer f.Close()
-	b, err := io.ReadAll(io.LimitReader(f, clockSize))
 	if err == nil {
 		err = checkVersion(d.path(clockName), b, clockMagic)
 	}

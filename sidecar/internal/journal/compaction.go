@@ -47,9 +47,8 @@ type compactor struct {
 	snapshotNumber uint64 // of the last snapshot, or 0
 	needsRekey     bool   // some file is not encrypted with the current key
 	lostDirectory  error  // see directoryLost
-
-	witnesses         map[string]witness // by file name
-	witnessedSnapshot uint64
+	// witnesses has those of the files that a replay needs, by name.
+	witnesses map[string]witness
 	// sizeFactor is how much larger than estimated the store was in the last snapshot, and at least 1.
 	sizeFactor float64
 }

@@ -182,6 +182,15 @@ func (d directory) recreate(name string) (fsutil.File, error) {
 	return d.open(name, os.O_WRONLY|os.O_CREATE)
 }
 
+// sizeOf returns 0 if it is unknown.
+func (d directory) sizeOf(name string) int64 {
+	info, err := d.Lstat(name)
+	if err != nil {
+		return 0
+	}
+	return info.Size()
+}
+
 // readAt returns up to size bytes of a file.
 func (d directory) readAt(name string, offset, size int64) ([]byte, error) {
 	f, err := d.open(name, os.O_RDONLY)

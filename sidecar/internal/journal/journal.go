@@ -155,6 +155,7 @@ func (j *Journal) open() error {
 	}
 	j.dir = dir
 	j.compactor.dir = dir
+	j.compactor.witnesses = make(map[string]witness)
 	j.compactor.reserve.dir = dir
 	if err := j.load(); err != nil {
 		return errors.Join(err, lock.Close(), dir.Close())

@@ -85,18 +85,11 @@ func listFiles(dir directory, keys *Keys) (c fileSet, err error) {
 
 // sizes returns the size of the newest snapshot and the total size of the segments that follow it.
 func (c fileSet) sizes() (segments, snapshot int64) {
-	size := func(prefix string, number uint64) int64 {
-		info, err := c.dir.Lstat(fileName(prefix, number))
-		if err != nil {
-			return 0 // replay reports inaccessible files
-		}
-		return info.Size()
-	}
-	number, live, _ := c.liveFiles() // replay reports missing files
+	number, live, _ := c.liveFiles() // replay reports missing and inaccessible files
 	for _, n := range live {
-		segments += size(segmentPrefix, n)
+		segments += c.dir.sizeOf(fileName(segmentPrefix, n))
 	}
-	return segments, size(snapshotPrefix, number)
+	return segments, c.dir.sizeOf(fileName(snapshotPrefix, number))
 }
 
 type replayResult struct {
@@ -285,12 +278,7 @@ func (c fileSet) classifyTornWrite(s *scanner, err error) (*CorruptionError, err
 	if other != nil {
 		return nil, other
 	}
-	f, openErr := c.dir.open(filepath.Base(corruption.File), os.O_RDONLY)
-	if openErr != nil {
-		return nil, err
-	}
-	defer f.Close()
-	rest, readErr := io.ReadAll(io.NewSectionReader(f, corruption.Offset, s.size-corruption.Offset))
+	rest, readErr := c.dir.readAt(filepath.Base(corruption.File), corruption.Offset, s.size-corruption.Offset)
 	if readErr != nil {
 		return nil, err
 	}

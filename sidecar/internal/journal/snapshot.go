@@ -54,6 +54,7 @@ func (c *compactor) compact() error {
 	c.writer.discount(cut)
 	c.snapshotBytes = size
 	c.snapshotNumber = cut.number
+	clear(c.witnesses)
 	c.schedule.postponeCleanup()
 	c.adjustReserve() // before writes resume and take the space
 	c.writer.resumeAfter(cut)

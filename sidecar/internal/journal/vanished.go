@@ -75,10 +75,6 @@ func (j *Journal) findMissingData() string {
 	active := j.seg
 	j.mu.Unlock()
 	snapshot := j.compactor.snapshotNumber
-	if j.compactor.witnesses == nil || j.compactor.witnessedSnapshot != snapshot {
-		j.compactor.witnesses = make(map[string]witness)
-		j.compactor.witnessedSnapshot = snapshot
-	}
 	if name := fileName(snapshotPrefix, snapshot); snapshot > 0 && j.isTruncated(name, snapshotMagic, j.dir.sizeOf(name)) {
 		return name
 	}
@@ -127,15 +123,6 @@ func (j *Journal) isTruncated(name, magic string, end int64) bool {
 	data, err := j.dir.readAt(name, offset, end-offset)
 	j.compactor.witnesses[name] = witness{offset, data}
 	return err == nil && int64(len(data)) < end-offset
-}
-
-// sizeOf returns 0 if it is unknown.
-func (d directory) sizeOf(name string) int64 {
-	info, err := d.Lstat(name)
-	if err != nil {
-		return 0
-	}
-	return info.Size()
 }
 
 // hasLost reports whether an open file certainly no longer has its name.

@@ -9,6 +9,20 @@ import (
 	"github.com/coatcheck/coatcheck/tools/dev/check"
 )
 
+func assertLocked(t *testing.T, cfg Config) {
+	t.Helper()
+	if err := openError(cfg); err == nil || !strings.Contains(err.Error(), "another daemon") {
+		t.Errorf("a second daemon got %v", err)
+	}
+}
+
+func assertDirectoryLost(t *testing.T, j *Journal) {
+	t.Helper()
+	if err := j.Ready(); err == nil || !strings.Contains(err.Error(), "was deleted, moved or replaced") {
+		t.Errorf("Ready() = %v", err)
+	}
+}
+
 func TestTick_RecoversFromDeletedFiles(t *testing.T) {
 	for _, pattern := range []string{"*", segmentPrefix + "*", snapshotPrefix + "*", lockName, watermarkName} {
 		t.Run(pattern, func(t *testing.T) {
@@ -26,9 +40,7 @@ func TestTick_RecoversFromDeletedFiles(t *testing.T) {
 			}
 			tick(j)
 			set(t, s, j, "later", "3")
-			if err := openError(cfg); err == nil || !strings.Contains(err.Error(), "another daemon") {
-				t.Errorf("a second daemon got %v", err)
-			}
+			assertLocked(t, cfg)
 			crash(j)
 			assertRecovered(t, cfg, "in snapshot", "1", "in segment", "2", "later", "3")
 		})
@@ -41,9 +53,7 @@ func TestTick_RejectsWritesWhileDirectoryIsGone(t *testing.T) {
 	set(t, s, j, "before", "1")
 	check.Must(t, os.Rename(cfg.Dir, cfg.Dir+".moved"))
 	tick(j)
-	if err := j.Ready(); err == nil || !strings.Contains(err.Error(), "was deleted, moved or replaced") {
-		t.Errorf("Ready() = %v", err)
-	}
+	assertDirectoryLost(t, j)
 	check.Must(t, os.Rename(cfg.Dir+".moved", cfg.Dir))
 	tick(j)
 	set(t, s, j, "after", "2")
@@ -60,9 +70,7 @@ func TestTick_RejectsWritesWhileDirectoryIsReplaced(t *testing.T) {
 	check.Must(t, os.Rename(cfg.Dir, original))
 	check.Must(t, os.CopyFS(cfg.Dir, os.DirFS(original)))
 	tick(j)
-	if err := j.Ready(); err == nil || !strings.Contains(err.Error(), "was deleted, moved or replaced") {
-		t.Errorf("Ready() = %v", err)
-	}
+	assertDirectoryLost(t, j)
 	check.Must(t, os.RemoveAll(cfg.Dir))
 	check.Must(t, os.Rename(original, cfg.Dir))
 	tick(j)
@@ -89,9 +97,7 @@ func TestTick_RecoversFromReplacedFiles(t *testing.T) {
 			set(t, s, j, "unnoticed", "2")
 			tick(j)
 			set(t, s, j, "later", "3")
-			if err := openError(cfg); err == nil || !strings.Contains(err.Error(), "another daemon") {
-				t.Errorf("a second daemon got %v", err)
-			}
+			assertLocked(t, cfg)
 			crash(j)
 			assertRecovered(t, cfg, "before", "1", "unnoticed", "2", "later", "3")
 		})

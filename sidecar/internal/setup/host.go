@@ -158,15 +158,12 @@ func (h *host) checkNeverClustered() error {
 	if _, err := resource.ReadMarker(h.cfg); err != nil {
 		return err
 	}
-	if path := filepath.Join(h.cfg.Data, serverDir); exists(path) {
+	if path := filepath.Join(h.cfg.Data, resource.ClusterDir); exists(path) {
 		return fmt.Errorf("this host has been a server of a cluster (%s exists). Restore its [cluster] settings. To start over instead, "+
 			"remove it from that cluster, stop the daemon, and move everything out of %s", path, h.cfg.Data)
 	}
 	return nil
 }
-
-// serverDir is the subdirectory of the data directory that only a server has.
-const serverDir = "cluster"
 
 func exists(path string) bool {
 	_, err := os.Lstat(path)

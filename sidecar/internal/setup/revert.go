@@ -9,6 +9,7 @@ import (
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/config"
 	"github.com/coatcheck/coatcheck/sidecar/internal/journal"
+	"github.com/coatcheck/coatcheck/sidecar/internal/resource"
 	"github.com/coatcheck/coatcheck/sidecar/internal/setup/marker"
 )
 
@@ -42,7 +43,7 @@ func (h *host) revert(ctx context.Context) (err error) {
 		return err
 	}
 	if attemptedRole == config.RoleServer {
-		if err := os.RemoveAll(filepath.Join(h.cfg.Data, serverDir)); err != nil {
+		if err := os.RemoveAll(filepath.Join(h.cfg.Data, resource.ClusterDir)); err != nil {
 			return err
 		}
 	}
@@ -60,7 +61,7 @@ func (h *host) checkRevertible() error {
 	switch {
 	case h.marker.Stage == marker.Joining && exists(filepath.Join(h.cfg.Data, h.marker.Aside)):
 		return fmt.Errorf("the daemon has moved only a part of its journal to %s", filepath.Join(h.cfg.Data, h.marker.Aside))
-	case h.marker.Stage != marker.Initializing || !exists(filepath.Join(h.cfg.Data, serverDir)):
+	case h.marker.Stage != marker.Initializing || !exists(filepath.Join(h.cfg.Data, resource.ClusterDir)):
 		return nil
 	}
 	keys, err := h.loadKeys()

@@ -239,8 +239,7 @@ func (i *Import) propagateDeletion(ctx context.Context, id string, outcomes Tall
 }
 
 func (i *Import) send(ctx context.Context, id string, namesAndValues ...any) (Outcome, error) {
-	params := append(wire.Fields("id", id, "prefix", i.Prefix), wire.Fields(namesAndValues...)...)
-	params = append(params, wire.Fields("defer_sync", true)...)
+	params := append(wire.Fields("id", id, "prefix", i.Prefix, "defer_sync", true), wire.Fields(namesAndValues...)...)
 	i.hasDeferredSync = true
 	delete(i.sent, id) // if the request fails, the daemon may have either version
 	var result wire.TextResponse

@@ -2,7 +2,6 @@ package cluster
 
 import (
 	"fmt"
-	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -11,18 +10,16 @@ import (
 	"github.com/coatcheck/coatcheck/tools/dev/check"
 )
 
-type blockingRoute struct {
-	Route      string `json:"route"`
-	Waits      int    `json:"waits"`
-	Holds      int    `json:"holds"`
-	Suggestion struct {
-		Code string `json:"code"`
-	} `json:"suggestion"`
-}
-
 type contentionReport struct {
-	Routes       []blockingRoute `json:"routes"`
-	MissingNodes []string        `json:"missing_nodes"`
+	Routes []struct {
+		Route      string `json:"route"`
+		Waits      int    `json:"waits"`
+		Holds      int    `json:"holds"`
+		Suggestion struct {
+			Code string `json:"code"`
+		} `json:"suggestion"`
+	} `json:"routes"`
+	MissingNodes []string `json:"missing_nodes"`
 }
 
 func fetchContention(t *testing.T, d *harness.Daemon) contentionReport {
@@ -31,8 +28,6 @@ func fetchContention(t *testing.T, d *harness.Daemon) contentionReport {
 		Contention contentionReport `json:"contention"`
 	}
 	harness.Must(t, d.Dial("s").CallInto(t.Context(), "server.status", harness.Params("contention", true), &status))
-	// Their own order depends on how long the waits took.
-	slices.SortFunc(status.Contention.Routes, func(a, b blockingRoute) int { return strings.Compare(b.Route, a.Route) })
 	return status.Contention
 }
 
@@ -77,10 +72,8 @@ func TestContention_CombinesHolderAndWaiterOfDifferentAgents(t *testing.T) {
 	holder.MustCall("session.open", "id", "abc", "token", "v", "policy", "unlocked", "route", "export")
 	awaitReport(waiterNode, "{[{export 1 1 {->mergeSession()}} {cart 1 0 {}}] []}")
 	report := harness.Field(t, waiterNode.MustCall("server.status", "contention", true), "contention")
-	for _, route := range harness.Field(t, report, "routes").([]any) {
-		if harness.Field(t, route, "route") == "export" && fmt.Sprint(harness.Field(t, route, "held_ms")) == "0" {
-			t.Errorf("the other agent's hold time is missing: %v", route)
-		}
+	if export := harness.Field(t, report, "routes").([]any)[0]; fmt.Sprint(harness.Field(t, export, "held_ms")) == "0" {
+		t.Errorf("the other agent's hold time is missing: %v", export)
 	}
 
 	// A change on any node withdraws the suggestion.

@@ -66,7 +66,7 @@ type relayHeader struct {
 // errorResponse explains why a request failed.
 type errorResponse struct {
 	Message string `cbor:"1,keyasint,omitempty"`
-	// IsInternal turns responseRejected into command.ErrInternal. Release 0.1 would retry a new kind.
+	// IsInternal turns responseRejected into command.ErrInternal.
 	IsInternal bool `cbor:"2,keyasint,omitempty"`
 }
 

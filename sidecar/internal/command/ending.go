@@ -12,14 +12,13 @@ const (
 	EndAll        EndCause = "end_all"           // an application ended all of them
 	EndOne        EndCause = "end_one"           // an application ended it by its handle or ID
 	EndByOperator EndCause = "ended_by_operator" // with the command line
-	EndUnstated   EndCause = "ended"             // one of the four above, through a node of release 0.1
 	EndExpired    EndCause = "expired"
 	EndEvicted    EndCause = "evicted"
 )
 
 // EndCauses lists all causes.
 func EndCauses() []EndCause {
-	return []EndCause{EndDestroyed, EndReplaced, EndUnlabeled, EndOthers, EndAll, EndOne, EndByOperator, EndUnstated, EndExpired, EndEvicted}
+	return []EndCause{EndDestroyed, EndReplaced, EndUnlabeled, EndOthers, EndAll, EndOne, EndByOperator, EndExpired, EndEvicted}
 }
 
 // Ending describes the end of a session.

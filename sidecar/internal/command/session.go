@@ -98,9 +98,8 @@ type SessionCommit struct {
 	// Release releases the lock, even if the commit is refused.
 	Release    bool           `cbor:"9,keyasint,omitzero"`
 	OnConflict ConflictPolicy `cbor:"10,keyasint,omitzero"`
-	// Mergeable marks a ConflictMerge without a Token. Only a leader of release 0.1 reads it, and
-	// would not merge without it.
-	Mergeable bool `cbor:"11,keyasint,omitzero"`
+	// Tag 11 is retired.
+
 	// Merge is nil until the store has responded with CommitNeedsBase.
 	Merge *MergeInput `cbor:"12,keyasint,omitzero"`
 	// Protect makes the session one of the ProtectedSessions without waiting for a second request.

@@ -159,7 +159,7 @@ func (*TTL) Op() Op { return OpTTL }
 type TTLResponse struct {
 	TTLMillis int64 `cbor:"1,keyasint,omitzero"` // -1: no expiry
 	IsHash    bool  `cbor:"2,keyasint,omitzero"`
-	// ExpiresAt is on the store's clock. It is 0 without an expiry, and from a leader of release 0.1.
+	// ExpiresAt is on the store's clock. It is 0 without an expiry.
 	ExpiresAt int64 `cbor:"3,keyasint,omitzero"`
 }
 

@@ -163,7 +163,7 @@ func readText(path string) ([]byte, error) {
 }
 
 // readSiteUser applies the default that a package has stored. It is not in the configuration file,
-// because release 0.1 would refuse to start after a rollback.
+// because a package must leave that as the operator has edited it.
 func (l *loader) readSiteUser(path string) {
 	text, err := readText(path)
 	if errors.Is(err, fs.ErrNotExist) {

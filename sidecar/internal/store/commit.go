@@ -106,7 +106,6 @@ func (sh *shard) writeSession(sess *session, c *command.SessionCommit) command.R
 	if storesData {
 		sh.setData(sess, append(make([]byte, 0, len(c.Value)), c.Value...))
 		sess.dataRevision = sh.nextRevision(c.Now)
-		sess.mergeable = c.Mergeable
 		revision = sess.dataRevision
 	}
 	if !exists {

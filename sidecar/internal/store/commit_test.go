@@ -21,7 +21,6 @@ func mergeCommit(opened openReply, token, data string) *command.SessionCommit {
 		Value:      []byte(data),
 		Release:    true,
 		OnConflict: command.ConflictMerge,
-		Mergeable:  token == "",
 		Merge:      &command.MergeInput{Base: opened.Response.Value, Format: "php", Keys: "a,b,n,k*"},
 	}
 }

@@ -1,8 +1,6 @@
 package store
 
 import (
-	"cmp"
-
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
 )
 
@@ -98,6 +96,3 @@ func (s execution) listLargest(c *command.ListLargest) command.Result {
 	r.Trim(c.Limit)
 	return command.Result{}
 }
-
-// causeOf returns the cause that a request states.
-func causeOf(c *command.EndSessions) command.EndCause { return cmp.Or(c.Cause, command.EndUnstated) }

@@ -109,7 +109,6 @@ func encodeSessionData(m *pb.Body, s *session) {
 	m.Data = s.data
 	m.DataRevision = s.dataRevision
 	m.FirstRevision = s.firstRevision
-	m.Mergeable = s.mergeable
 	m.Label = bytesOf(s.labelText())
 }
 
@@ -222,7 +221,6 @@ func decodeSession(m *pb.Body) *session {
 		imported:        m.Imported,
 		data:            m.Data,
 		dataRevision:    m.DataRevision,
-		mergeable:       m.Mergeable,
 		owner:           string(m.Owner),
 	}
 	// A snapshot must be the same on all replicas, so it has only the times that revisions imply.

@@ -25,7 +25,7 @@ func sampleRecords() map[string]*record {
 	namedHolder.extraSlots = 2
 	s := &session{
 		expiresAt: 6, fencingToken: 7, destroyRevision: 8, tombstoneUntil: 9, holder: &holder,
-		data: []byte("data"), dataRevision: 10, mergeable: true, label: &label{text: "user:1"},
+		data: []byte("data"), dataRevision: 10, label: &label{text: "user:1"},
 		owner: "www-data", protected: true, firstRevision: 78, imported: true,
 	}
 	state := &shard{revision: 13, maxPurgedToken: 14}

@@ -135,7 +135,6 @@ func (sh *shard) restoreSession(r *record, c *command.Header) {
 		sh.setData(sess, slices.Clone(restored.data))
 		sess.dataRevision = restored.dataRevision
 		sess.firstRevision = restored.firstRevision
-		sess.mergeable = restored.mergeable
 		if restored.data != nil {
 			sess.setLabel(restored.labelText())
 		}

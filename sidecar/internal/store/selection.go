@@ -129,7 +129,7 @@ func (s execution) endSessions(c *command.EndSessions) command.Result {
 	})
 	r := &c.Response
 	for sh, sess := range s.selectedSessions(c, &c.SessionFilter) {
-		sh.reportEnding(sess, causeOf(c), c.By, c.Now)
+		sh.reportEnding(sess, c.Cause, c.By, c.Now)
 		sh.endSession(sess, c.Now)
 		r.Count++
 	}

@@ -35,7 +35,6 @@ type session struct {
 	protected       bool                // see command.ProtectedSessions
 	imported        bool                // the last write or touch was an import
 	dirty           bool                // data or label changed since they were last recorded
-	mergeable       bool                // see command.SessionCommit.Mergeable
 	mayReleaseLate  bool                // the holder's release may arrive after its request has ended; not recorded
 	hasShortWaiter  bool                // a request has met a holder, and would not have outwaited a late release; not recorded
 }

@@ -25,7 +25,6 @@ func (o *opWorkload) adjustCommand(c command.Command) {
 		c.Release = o.random.IntN(2) == 0
 		c.Label = [][]byte{nil, {}, []byte("user")}[o.random.IntN(3)]
 		c.OnConflict = command.ConflictPolicy(o.random.IntN(3))
-		c.Mergeable = o.random.IntN(2) == 0
 		c.Merge = &command.MergeInput{Format: "php", Keys: "*"}
 		c.Value = fmt.Appendf(nil, "key%d|i:%s;", o.random.IntN(3), c.Value)
 	case *command.SessionImport:

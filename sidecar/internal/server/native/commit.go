@@ -72,7 +72,6 @@ func (c *conn) commitCommand(req wire.SessionCommitRequest) (*command.SessionCom
 		Background:      req.Background,
 		OnConflict:      policy,
 		CreateIfMissing: req.Touch && req.Data != nil,
-		Mergeable:       policy == command.ConflictMerge && len(req.Token) == 0,
 	}
 	if req.Successor {
 		cmd.Replaces = c.predecessor.handle

@@ -50,7 +50,6 @@ type Body struct {
 	DataRevision        uint64                 `protobuf:"varint,13,opt,name=data_revision,json=dataRevision,proto3" json:"data_revision,omitempty"`
 	DestroyRevision     uint64                 `protobuf:"varint,21,opt,name=destroy_revision,json=destroyRevision,proto3" json:"destroy_revision,omitempty"`
 	TombstoneUntil      int64                  `protobuf:"varint,22,opt,name=tombstone_until,json=tombstoneUntil,proto3" json:"tombstone_until,omitempty"`
-	Mergeable           bool                   `protobuf:"varint,23,opt,name=mergeable,proto3" json:"mergeable,omitempty"`
 	Label               []byte                 `protobuf:"bytes,24,opt,name=label,proto3" json:"label,omitempty"`
 	Protected           bool                   `protobuf:"varint,38,opt,name=protected,proto3" json:"protected,omitempty"`
 	Imported            bool                   `protobuf:"varint,39,opt,name=imported,proto3" json:"imported,omitempty"`
@@ -252,13 +251,6 @@ func (x *Body) GetTombstoneUntil() int64 {
 		return x.TombstoneUntil
 	}
 	return 0
-}
-
-func (x *Body) GetMergeable() bool {
-	if x != nil {
-		return x.Mergeable
-	}
-	return false
 }
 
 func (x *Body) GetLabel() []byte {
@@ -659,7 +651,7 @@ var File_record_proto protoreflect.FileDescriptor
 
 const file_record_proto_rawDesc = "" +
 	"\n" +
-	"\frecord.proto\x12\x10coatcheck.record\"\xdd\v\n" +
+	"\frecord.proto\x12\x10coatcheck.record\"\xc5\v\n" +
 	"\x04Body\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\fR\x06tenant\x12\x16\n" +
 	"\x06bucket\x18\x02 \x01(\fR\x06bucket\x12\x10\n" +
@@ -686,8 +678,7 @@ const file_record_proto_rawDesc = "" +
 	"\x12last_fencing_token\x18\f \x01(\x04R\x10lastFencingToken\x12#\n" +
 	"\rdata_revision\x18\r \x01(\x04R\fdataRevision\x12)\n" +
 	"\x10destroy_revision\x18\x15 \x01(\x04R\x0fdestroyRevision\x12'\n" +
-	"\x0ftombstone_until\x18\x16 \x01(\x03R\x0etombstoneUntil\x12\x1c\n" +
-	"\tmergeable\x18\x17 \x01(\bR\tmergeable\x12\x14\n" +
+	"\x0ftombstone_until\x18\x16 \x01(\x03R\x0etombstoneUntil\x12\x14\n" +
 	"\x05label\x18\x18 \x01(\fR\x05label\x12\x1c\n" +
 	"\tprotected\x18& \x01(\bR\tprotected\x12\x1a\n" +
 	"\bimported\x18' \x01(\bR\bimported\x12\x14\n" +
@@ -714,7 +705,7 @@ const file_record_proto_rawDesc = "" +
 	"\x10max_purged_token\x18# \x01(\x04R\x0emaxPurgedToken\x12+\n" +
 	"\x11removal_revisions\x18$ \x03(\x04R\x10removalRevisions\x12%\n" +
 	"\x0eshard_revision\x18% \x01(\x04R\rshardRevisionB\a\n" +
-	"\x05_data\"\x82\x03\n" +
+	"\x05_dataJ\x04\b\x17\x10\x18\"\x82\x03\n" +
 	"\x05Value\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\fR\x06tenant\x12\x16\n" +
 	"\x06bucket\x18\x02 \x01(\fR\x06bucket\x12\x10\n" +

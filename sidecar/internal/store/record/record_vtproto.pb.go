@@ -230,18 +230,6 @@ func (m *Body) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i--
 		dAtA[i] = 0xc2
 	}
-	if m.Mergeable {
-		i--
-		if m.Mergeable {
-			dAtA[i] = 1
-		} else {
-			dAtA[i] = 0
-		}
-		i--
-		dAtA[i] = 0x1
-		i--
-		dAtA[i] = 0xb8
-	}
 	if m.TombstoneUntil != 0 {
 		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.TombstoneUntil))
 		i--
@@ -696,9 +684,6 @@ func (m *Body) SizeVT() (n int) {
 	}
 	if m.TombstoneUntil != 0 {
 		n += 2 + protohelpers.SizeOfVarint(uint64(m.TombstoneUntil))
-	}
-	if m.Mergeable {
-		n += 3
 	}
 	l = len(m.Label)
 	if l > 0 {
@@ -1427,26 +1412,6 @@ func (m *Body) unmarshalVTUnsafeDepth(dAtA []byte, dEpTh int) error {
 					break
 				}
 			}
-		case 23:
-			if wireType != 0 {
-				return fmt.Errorf("proto: wrong wireType = %d for field Mergeable", wireType)
-			}
-			var v int
-			for shift := uint(0); ; shift += 7 {
-				if shift >= 64 {
-					return protohelpers.ErrIntOverflow
-				}
-				if iNdEx >= l {
-					return io.ErrUnexpectedEOF
-				}
-				b := dAtA[iNdEx]
-				iNdEx++
-				v |= int(b&0x7F) << shift
-				if b < 0x80 {
-					break
-				}
-			}
-			m.Mergeable = bool(v != 0)
 		case 24:
 			if wireType != 2 {
 				return fmt.Errorf("proto: wrong wireType = %d for field Label", wireType)

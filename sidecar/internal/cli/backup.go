@@ -16,9 +16,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/config"
+	"github.com/coatcheck/coatcheck/sidecar/internal/display"
 	"github.com/coatcheck/coatcheck/sidecar/internal/fsutil"
 	"github.com/coatcheck/coatcheck/sidecar/internal/journal"
-	"github.com/coatcheck/coatcheck/sidecar/internal/status"
 	"github.com/coatcheck/coatcheck/sidecar/internal/wire"
 )
 
@@ -99,7 +99,7 @@ func (b *backupWriter) run(cmd *cobra.Command, path string) error {
 		params = wire.Fields("max_age_ms", b.maxAge.Milliseconds())
 	}
 	if _, err := b.source.request(cmd.Context(), "server.record_backup", params); err != nil {
-		cmd.PrintErrln("coatcheck: the backup is complete, but the daemon has not recorded it:", escapeControls(err.Error()))
+		cmd.PrintErrln("coatcheck: the backup is complete, but the daemon has not recorded it:", display.Escape(err.Error()))
 	}
 	if isSeries {
 		return pruneSeries(path, b.keep)
@@ -114,9 +114,9 @@ func (b *backupWriter) write(cmd *cobra.Command, path string) error {
 		return err
 	}
 	backup := journal.Backup{Keys: keys, AllowEmpty: b.allowEmpty}
-	display := startByteProgress(cmd.ErrOrStderr(), "backing up")
-	defer display.stop()
-	backup.Source = func(emit func([]byte) error) error { return b.readRecords(ctx, keys, display, emit) }
+	meter := startByteProgress(cmd.ErrOrStderr(), "backing up")
+	defer meter.stop()
+	backup.Source = func(emit func([]byte) error) error { return b.readRecords(ctx, keys, meter, emit) }
 	if slices.Contains(stdoutNames, path) {
 		if isTerminal(out) {
 			return errors.New("standard output is a terminal; redirect it to a file or a pipe")
@@ -131,20 +131,20 @@ func (b *backupWriter) write(cmd *cobra.Command, path string) error {
 	ctx, stop := signal.NotifyContext(ctx, syscall.SIGINT, syscall.SIGTERM)
 	defer stop()
 	size, err := backup.Save(fsutil.OS{}, path)
-	display.stop()
+	meter.stop()
 	if err != nil {
 		return err
 	}
-	_, err = fmt.Fprintf(out, "%s: %s\n", path, status.FormatSize(size))
+	_, err = fmt.Fprintf(out, "%s: %s\n", path, display.FormatSize(size))
 	return err
 }
 
-func (b *backupWriter) readRecords(ctx context.Context, keys *journal.Keys, display progress, emit func(record []byte) error) error {
+func (b *backupWriter) readRecords(ctx context.Context, keys *journal.Keys, meter progress, emit func(record []byte) error) error {
 	return b.source.forEachRecord(ctx, func(record []byte, encrypted bool) error {
 		if encrypted && keys == nil {
 			return errKeyRequired
 		}
-		display.add(len(record))
+		meter.add(len(record))
 		return emit(record)
 	})
 }
@@ -226,9 +226,9 @@ func (f *journalOptions) restore(cmd *cobra.Command, in io.Reader, dir string, c
 	}
 	out := cmd.OutOrStdout()
 	if filepath.Clean(dir) == config.PackagedDataDir {
-		display := startProgress(cmd.ErrOrStderr(), "restarting the service", unknownTotal)
+		meter := startProgress(cmd.ErrOrStderr(), "restarting the service", unknownTotal)
 		err := loadStagedBackup(cmd.Context())
-		display.stop()
+		meter.stop()
 		if err != nil {
 			return wrapFailure(err)
 		}
@@ -243,9 +243,9 @@ func (f *journalOptions) restore(cmd *cobra.Command, in io.Reader, dir string, c
 
 // stageBackup unpacks and replays a backup in dir.
 func stageBackup(cmd *cobra.Command, in io.Reader, dir string, keys *journal.Keys, cache journal.CachePolicy) error {
-	display := startByteProgress(cmd.ErrOrStderr(), "verifying")
-	report, err := journal.Restore(dir, io.TeeReader(in, display), keys, cache)
-	display.stop()
+	meter := startByteProgress(cmd.ErrOrStderr(), "verifying")
+	report, err := journal.Restore(dir, io.TeeReader(in, meter), keys, cache)
+	meter.stop()
 	if keys == nil && errors.Is(err, journal.ErrMissingKey) {
 		return fmt.Errorf("%w: the backup is encrypted; pass --key-file with the file that journal.key_file names", journal.ErrMissingKey)
 	}

@@ -121,8 +121,8 @@ func (r *remote) verifyReplicas(ctx context.Context, w io.Writer) (any, error) {
 		result, callErr = c.Call(ctx, "cluster.verify", nil)
 		done <- wrapCallError(callErr)
 	}()
-	display := startProgress(w, "comparing groups", replica.Groups)
-	defer display.stop()
+	meter := startProgress(w, "comparing groups", replica.Groups)
+	defer meter.stop()
 	for {
 		select {
 		case err := <-done:
@@ -134,7 +134,7 @@ func (r *remote) verifyReplicas(ctx context.Context, w io.Writer) (any, error) {
 			return nil, err
 		}
 		state, _ := response.(map[string]any)
-		display.set(int(row(state).getInt("finished")))
+		meter.set(int(row(state).getInt("finished")))
 	}
 }
 

@@ -8,6 +8,8 @@ import (
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
+
+	"github.com/coatcheck/coatcheck/sidecar/internal/display"
 )
 
 // Version is written by tools/packaging/version.sh. It is a variable so that tests can link another.
@@ -36,7 +38,7 @@ func Run(args []string, in io.Reader, out, errOut io.Writer) int {
 func printError(errOut io.Writer, err error) int {
 	exit := toExitError(err)
 	if exit.err != nil {
-		fmt.Fprintln(errOut, "coatcheck:", escapeControls(exit.err.Error()))
+		fmt.Fprintln(errOut, "coatcheck:", display.Escape(exit.err.Error()))
 	}
 	return exit.code
 }

@@ -84,7 +84,7 @@ memory                    64 MiB
 memory_limit              unlimited
 near_cache.invalidations  2048
 near_cache.size           1.0 GiB
-uptime                    1.5s
+uptime                    1.5 s
 `
 	if err != nil || out.String() != want {
 		t.Errorf("error %v, output:\n%s\nwant:\n%s", err, &out, want)

@@ -10,6 +10,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/coatcheck/coatcheck/sidecar/internal/display"
 	"github.com/coatcheck/coatcheck/sidecar/internal/status"
 	"github.com/coatcheck/coatcheck/sidecar/internal/wire"
 )
@@ -39,7 +40,7 @@ In a cluster, the report covers all agents and servers.`,
 			}
 			if missing := report.Contention.MissingNodes; len(missing) > 0 {
 				fmt.Fprintf(cmd.ErrOrStderr(), "coatcheck: the report is incomplete and has no suggestions: no response from %s\n",
-					stripControlChars(strings.Join(missing, ", ")))
+					display.EscapeLine(strings.Join(missing, ", ")))
 			}
 			if r.json {
 				return printJSON(cmd.OutOrStdout(), report.Contention)
@@ -75,13 +76,13 @@ func writeBlockingRoute(text *strings.Builder, route status.BlockingRoute) {
 		lock = "session lock"
 	}
 	if route.User != "" {
-		lock += " of " + stripControlChars(route.User)
+		lock += " of " + display.EscapeLine(route.User)
 	}
 	fmt.Fprintf(text, "%s (%s)\n", formatRoute(route.Route), lock)
 	table := tabwriter.NewWriter(text, 0, 0, 2, ' ', 0)
 	heading := "Routes that waited:"
 	if route.WaitedMS > 0 {
-		fmt.Fprintf(table, "  Waiting caused:\t%s (waits: %d, failed: %d)\n", status.FormatMillis(route.WaitedMS), route.Waits, route.FailedWaits)
+		fmt.Fprintf(table, "  Waiting caused:\t%s (waits: %d, failed: %d)\n", display.FormatMillis(route.WaitedMS), route.Waits, route.FailedWaits)
 		fmt.Fprintf(table, "  Most blocked at once:\t%d on one host\n", route.MaxBlocked)
 	} else {
 		fmt.Fprintf(table, "  Waiting caused:\tnone (failed: %d, denied the lock without a wait)\n", route.FailedWaits)
@@ -95,11 +96,11 @@ func writeBlockingRoute(text *strings.Builder, route status.BlockingRoute) {
 		fmt.Fprintf(table, "  \tand %d more\n", route.MoreWaiters)
 	}
 	if route.Holds > 0 {
-		fmt.Fprintf(table, "  Mean hold time:\t%s (holds: %d)\n", status.FormatMillis(route.MeanHoldMS()), route.Holds)
+		fmt.Fprintf(table, "  Mean hold time:\t%s (holds: %d)\n", display.FormatMillis(route.MeanHoldMS()), route.Holds)
 		fmt.Fprintf(table, "  Session unchanged:\t%d of %d times\n", route.Unchanged, route.Holds)
 	}
 	if s := route.Suggestion; s != nil {
-		fmt.Fprintf(table, "  Suggestion:\t%s:\n  \t%s\n", stripControlChars(s.Action), stripControlChars(s.Code))
+		fmt.Fprintf(table, "  Suggestion:\t%s:\n  \t%s\n", display.EscapeLine(s.Action), display.EscapeLine(s.Code))
 	}
 	_ = table.Flush() // a strings.Builder does not fail
 }
@@ -108,7 +109,7 @@ func formatWaiter(waiter status.BlockedRoute) string {
 	if waiter.WaitedMS == 0 {
 		return fmt.Sprintf("%s (failed: %d)", formatRoute(waiter.Route), waiter.Waits)
 	}
-	return fmt.Sprintf("%s (%s)", formatRoute(waiter.Route), status.FormatMillis(waiter.WaitedMS))
+	return fmt.Sprintf("%s (%s)", formatRoute(waiter.Route), display.FormatMillis(waiter.WaitedMS))
 }
 
-func formatRoute(name string) string { return cmp.Or(stripControlChars(name), "(unnamed)") }
+func formatRoute(name string) string { return cmp.Or(display.EscapeLine(name), "(unnamed)") }

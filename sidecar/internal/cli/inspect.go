@@ -9,8 +9,8 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/coatcheck/coatcheck/sidecar/internal/display"
 	"github.com/coatcheck/coatcheck/sidecar/internal/session/phpsession"
-	"github.com/coatcheck/coatcheck/sidecar/internal/status"
 	"github.com/coatcheck/coatcheck/sidecar/internal/wire"
 )
 
@@ -58,7 +58,7 @@ func (l *listOptions) printEndedSessions(cmd *cobra.Command, params wire.Pairs) 
 func describeHistory(h wire.ServerHistory) string {
 	name := "the daemon"
 	if h.Name != "" {
-		name = "server " + quoteIfNeeded(h.Name)
+		name = "server " + display.QuoteIfNeeded(h.Name)
 	}
 	switch {
 	case h.Absence != "":
@@ -117,7 +117,7 @@ func printSession(w io.Writer, s wire.SessionDataRow) error {
 	headings := []string{"TENANT", "PREFIX", "BYTES", "EXPIRES IN", "LOCKED", "LABEL", "USER"}
 	err := printColumns(w, headings, []wire.SessionRow{s.SessionRow}, func(s wire.SessionRow) []string {
 		return []string{
-			formatName(s.Tenant), formatName(s.Prefix), fmt.Sprint(s.Size), formatMillis(s.TTLMillis), formatBool(s.Locked),
+			formatName(s.Tenant), formatName(s.Prefix), fmt.Sprint(s.Size), display.FormatMillis(s.TTLMillis), formatBool(s.Locked),
 			formatName(s.Label), formatName(s.User),
 		}
 	})
@@ -150,7 +150,7 @@ sizes estimate memory. With more buckets than --limit, they can be too low.`,
 			cmd.PrintErrf("coatcheck: only the largest %d are shown (--limit)\n", *limit)
 		}
 		return printColumns(cmd.OutOrStdout(), []string{"ENTRIES", "BYTES", "SIZE", "BUCKET"}, buckets, func(b wire.BucketRow) []string {
-			return []string{fmt.Sprint(b.Entries), fmt.Sprint(b.Bytes), status.FormatSize(b.Bytes), quoteIfNeeded(b.Bucket)}
+			return []string{fmt.Sprint(b.Entries), fmt.Sprint(b.Bytes), display.FormatSize(b.Bytes), display.QuoteIfNeeded(b.Bucket)}
 		})
 	}
 	return cmd
@@ -191,9 +191,9 @@ sizes include the key and its overhead, and are those after compression.`,
 func formatValueRow(v wire.ValueRow) []string {
 	expiresIn := "-"
 	if v.TTLMillis != nil {
-		expiresIn = formatMillis(*v.TTLMillis)
+		expiresIn = display.FormatMillis(*v.TTLMillis)
 	}
-	return []string{status.FormatSize(v.Bytes), formatName(v.Type), expiresIn, quoteIfNeeded(v.Bucket), formatName(string(v.Key))}
+	return []string{display.FormatSize(v.Bytes), formatName(v.Type), expiresIn, display.QuoteIfNeeded(v.Bucket), formatName(string(v.Key))}
 }
 
 // suggestBuckets tells where to look after a scan has found nothing.
@@ -206,13 +206,13 @@ func (k *kvOptions) suggestBuckets(cmd *cobra.Command) {
 	var lines string
 	for _, b := range buckets[:min(len(buckets), maxSuggestions)] {
 		if b.Bucket != k.bucket {
-			lines += fmt.Sprintf("  --bucket %s (%d)\n", quoteIfNeeded(b.Bucket), b.Entries)
+			lines += fmt.Sprintf("  --bucket %s (%d)\n", display.QuoteIfNeeded(b.Bucket), b.Entries)
 		}
 	}
 	if len(buckets) > maxSuggestions {
 		lines += "  and more; see \"coatcheck kv buckets\"\n"
 	}
 	if lines != "" {
-		cmd.PrintErrf("coatcheck: no keys match in bucket %s; these have keys:\n%s", quoteIfNeeded(k.bucket), lines)
+		cmd.PrintErrf("coatcheck: no keys match in bucket %s; these have keys:\n%s", display.QuoteIfNeeded(k.bucket), lines)
 	}
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"github.com/coatcheck/coatcheck/sidecar/internal/display"
 	"github.com/coatcheck/coatcheck/sidecar/internal/wire"
 )
 
@@ -81,7 +82,7 @@ are escaped. Exits with 3 if the key does not exist.`,
 			case k.json:
 				err = printJSON(cmd.OutOrStdout(), lookupJSON(found, bytesEntry("value", value)))
 			case isTerminal(cmd.OutOrStdout()):
-				_, err = fmt.Fprint(cmd.OutOrStdout(), escapeControls(string(value)))
+				_, err = fmt.Fprint(cmd.OutOrStdout(), display.Escape(string(value)))
 			default:
 				_, err = cmd.OutOrStdout().Write(value)
 			}
@@ -326,7 +327,7 @@ func (k *kvOptions) printKeys(cmd *cobra.Command, prefix, terminator string) err
 			case k.json:
 				all = append(all, wire.Pairs{bytesEntry("key", key)})
 			case onTerminal:
-				fmt.Fprintf(out, "%s%s", quoteIfNeeded(string(key)), terminator)
+				fmt.Fprintf(out, "%s%s", display.QuoteIfNeeded(string(key)), terminator)
 			default:
 				fmt.Fprintf(out, "%s%s", key, terminator)
 			}

@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/coatcheck/coatcheck/sidecar/client"
+	"github.com/coatcheck/coatcheck/sidecar/internal/display"
 	"github.com/coatcheck/coatcheck/sidecar/internal/wire"
 )
 
@@ -137,10 +138,10 @@ func wrapAcquireError(lock string, err error) error {
 		if holder, ok := d.Value.(map[string]any); ok && d.Key == "holder" {
 			r := row(holder)
 			description = fmt.Sprintf("held by PID %d (%s %s) for %s", r.getInt("pid"),
-				formatName(r.getString("sapi")), formatName(r.getString("route")), formatMillis(r.getInt("held_ms")))
+				formatName(r.getString("sapi")), formatName(r.getString("route")), display.FormatMillis(r.getInt("held_ms")))
 		}
 	}
-	return &exitError{exitBusy, fmt.Errorf("lock %s is busy: %s", quoteIfNeeded(lock), description)}
+	return &exitError{exitBusy, fmt.Errorf("lock %s is busy: %s", display.QuoteIfNeeded(lock), description)}
 }
 
 // maxRenewInterval bounds how long a revoked lock goes unnoticed.

@@ -15,6 +15,7 @@ import (
 	"github.com/spf13/cobra"
 	"golang.org/x/sys/unix"
 
+	"github.com/coatcheck/coatcheck/sidecar/internal/display"
 	"github.com/coatcheck/coatcheck/sidecar/internal/platform"
 )
 
@@ -112,7 +113,7 @@ func (r *lockRun) run(cmd *cobra.Command, command []string) error {
 		lost = errNotHeld
 	}
 	if lost != nil {
-		return &exitError{exitLost, fmt.Errorf("lock %s was lost while the command was running: %w", quoteIfNeeded(r.name), lost)}
+		return &exitError{exitLost, fmt.Errorf("lock %s was lost while the command was running: %w", display.QuoteIfNeeded(r.name), lost)}
 	}
 	if code := c.exitCode(); code != exitOK {
 		return &exitError{code: code}
@@ -134,7 +135,7 @@ func (r *lockRun) supervise(cmd *cobra.Command, c *child) (lost error) {
 			c.forwardSignal(s)
 		case lost = <-renewErr:
 			renewErr = nil
-			fmt.Fprintf(cmd.ErrOrStderr(), "coatcheck: lock %s lost: sending SIGTERM, then SIGKILL in %s\n", quoteIfNeeded(r.name), r.grace)
+			fmt.Fprintf(cmd.ErrOrStderr(), "coatcheck: lock %s lost: sending SIGTERM, then SIGKILL in %s\n", display.QuoteIfNeeded(r.name), r.grace)
 			c.terminate(syscall.SIGTERM)
 			kill = time.After(r.grace)
 		case <-kill:
@@ -212,7 +213,7 @@ func wrapStartError(command string, err error) error {
 	if errors.Is(err, exec.ErrNotFound) || errors.Is(err, fs.ErrNotExist) {
 		code = exitNotFound
 	}
-	return &exitError{code, fmt.Errorf("cannot run %s: %w", quoteIfNeeded(command), err)}
+	return &exitError{code, fmt.Errorf("cannot run %s: %w", display.QuoteIfNeeded(command), err)}
 }
 
 // forwardSignal forwards a signal, unless the terminal has already sent it to the command.

@@ -9,6 +9,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/coatcheck/coatcheck/sidecar/internal/display"
 	"github.com/coatcheck/coatcheck/sidecar/internal/wire"
 )
 
@@ -84,7 +85,7 @@ func printMembers(w io.Writer, cluster row) error {
 	}
 	for _, agent := range cluster.getRows("vanished_agents") {
 		lines = append(lines, fmt.Sprintf("agent %s at %s vanished %s ago",
-			formatName(agent.getString("name")), agent.getString("ip"), formatMillis(agent.getInt("since_ms"))))
+			formatName(agent.getString("name")), agent.getString("ip"), display.FormatMillis(agent.getInt("since_ms"))))
 	}
 	if cluster.getInt("replicas") == 1 {
 		lines = append(lines, "there is no redundancy; that takes three servers and three replicas")
@@ -122,7 +123,7 @@ func describeNode(c row) string {
 	if !c.getBool("ready") {
 		state = "not ready: " + c.getString("not_ready_reason")
 	}
-	return fmt.Sprintf("%s %s: %s", c.getString("role"), quoteIfNeeded(c.getString("name")), state)
+	return fmt.Sprintf("%s %s: %s", c.getString("role"), display.QuoteIfNeeded(c.getString("name")), state)
 }
 
 // formatClusterSummary returns the cluster line of the status command.

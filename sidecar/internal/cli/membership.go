@@ -88,16 +88,16 @@ func (c *membershipCommand) awaitCompletion(cmd *cobra.Command, message string, 
 	if c.wait == 0 {
 		return c.printValue(cmd, pair("done", false), "accepted; coatcheck members shows the progress")
 	}
-	display := startProgress(cmd.ErrOrStderr(), fmt.Sprintf("groups in place, of %d:", replica.Groups), unknownTotal,
+	meter := startProgress(cmd.ErrOrStderr(), fmt.Sprintf("groups in place, of %d:", replica.Groups), unknownTotal,
 		progressbar.OptionShowTotalBytes(false))
 	err := c.awaitCluster(cmd.Context(), time.Now().Add(c.wait), func(cluster row) error {
-		display.set(int(cluster.getInt("groups") - cluster.getInt("rebalancing")))
+		meter.set(int(cluster.getInt("groups") - cluster.getInt("rebalancing")))
 		if done(cluster) {
 			return nil
 		}
 		return fmt.Errorf("not complete yet (%s); check coatcheck members for unreachable servers", describeGroups(cluster))
 	})
-	display.stop()
+	meter.stop()
 	if err != nil {
 		return &exitError{exitFalse, fmt.Errorf("the change was accepted and continues in the background: %w", err)}
 	}

@@ -22,6 +22,7 @@ import (
 	"github.com/coatcheck/coatcheck/sidecar/client"
 	"github.com/coatcheck/coatcheck/sidecar/internal/clock"
 	"github.com/coatcheck/coatcheck/sidecar/internal/config"
+	"github.com/coatcheck/coatcheck/sidecar/internal/display"
 	"github.com/coatcheck/coatcheck/sidecar/internal/migrate"
 	"github.com/coatcheck/coatcheck/sidecar/internal/status"
 	"github.com/coatcheck/coatcheck/sidecar/internal/store"
@@ -174,9 +175,9 @@ or |. --timeout limits the wait for each line.
 }
 
 func (i *importer) run(ctx context.Context, cmd *cobra.Command, args []string) error {
-	display := startSessionProgress(cmd.ErrOrStderr())
-	defer display.stop()
-	job := migrate.Import{Owner: i.resolveUserName(), AllowEmpty: i.force, Progress: display.set}
+	meter := startSessionProgress(cmd.ErrOrStderr())
+	defer meter.stop()
+	job := migrate.Import{Owner: i.resolveUserName(), AllowEmpty: i.force, Progress: meter.set}
 	var addresses []string
 	switch dash := cmd.ArgsLenAtDash(); {
 	case dash > 0:
@@ -278,8 +279,8 @@ type importPlan struct {
 }
 
 func (p importPlan) printWait(out io.Writer) {
-	fmt.Fprintf(out, "At the switch, requests will wait for about %s after the running ones have finished.\n", p.wait)
-	fmt.Fprintf(out, "All hosts must finish theirs and switch within %s. A rolling switch loses sessions.\n", migrate.SwitchWindow(p.wait))
+	fmt.Fprintf(out, "At the switch, requests will wait for about %s after the running ones have finished.\n", display.FormatDuration(p.wait))
+	fmt.Fprintf(out, "All hosts must finish theirs and switch within %s. A rolling switch loses sessions.\n", display.FormatDuration(migrate.SwitchWindow(p.wait)))
 }
 
 const slowScanAdvice = `Use dual writes, or stop PHP on all hosts and run this command with --once.
@@ -408,7 +409,7 @@ func (i *importer) runUntilCutover(ctx context.Context, out io.Writer, job *migr
 	var passErr error
 	cutoverErr := cutover.Complete(ctx, switchedAt, func() { _, passErr = i.runPass(ctx, out, job, finalPass) })
 	evictionErr := job.CheckEvictions(ctx, plan.memory)
-	fmt.Fprintf(out, "Requests waited for up to %s.\n", time.Since(switchedAt).Round(time.Millisecond))
+	fmt.Fprintf(out, "Requests waited for up to %s.\n", display.FormatDuration(time.Since(switchedAt)))
 	if err := errors.Join(cutoverErr, passErr); err != nil {
 		return fmt.Errorf("%w\n%s", errors.Join(err, evictionErr), incompleteCutoverAdvice)
 	}
@@ -498,8 +499,8 @@ func (i *importer) runPass(ctx context.Context, out io.Writer, job *migrate.Impo
 	if !i.dryRun {
 		err = errors.Join(err, job.History.Save())
 	}
-	elapsed := time.Since(start).Round(time.Millisecond)
-	fmt.Fprintf(out, "%d sessions, %s (%s)\n%s", stats.Scanned, status.FormatSize(stats.Bytes), elapsed, stats.Outcomes)
+	elapsed := display.FormatDuration(time.Since(start))
+	fmt.Fprintf(out, "%d sessions, %s (%s)\n%s", stats.Scanned, display.FormatSize(stats.Bytes), elapsed, stats.Outcomes)
 	if errors.Is(err, migrate.ErrNoSessions) {
 		return stats, fmt.Errorf("%w; check the source, --format, --user and --lifetime, or pass --force if it is really empty", err)
 	}
@@ -583,8 +584,8 @@ type exportScope struct{ tenant, owner, prefix string }
 
 // copySessions exports the sessions in scope, and fails if there are none.
 func (e *exporter) copySessions(cmd *cobra.Command, job *migrate.Export, scope exportScope) error {
-	display := startSessionProgress(cmd.ErrOrStderr())
-	defer display.stop()
+	meter := startSessionProgress(cmd.ErrOrStderr())
+	defer meter.stop()
 	counts := make(map[exportScope]int)
 	err := e.source.forEachRecord(cmd.Context(), func(record []byte, _ bool) error {
 		s, ok, err := store.DecodeSession(record, time.Now().UnixMilli())
@@ -596,7 +597,7 @@ func (e *exporter) copySessions(cmd *cobra.Command, job *migrate.Export, scope e
 		if found != scope {
 			return nil
 		}
-		display.set(counts[scope])
+		meter.set(counts[scope])
 		return job.Apply(cmd.Context(), s)
 	})
 	if err != nil || counts[scope] > 0 {

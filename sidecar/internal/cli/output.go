@@ -8,16 +8,15 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"strconv"
 	"strings"
 	"text/tabwriter"
 	"time"
-	"unicode"
 	"unicode/utf8"
 
 	"github.com/spf13/cobra"
 	"golang.org/x/term"
 
+	"github.com/coatcheck/coatcheck/sidecar/internal/display"
 	"github.com/coatcheck/coatcheck/sidecar/internal/wire"
 )
 
@@ -27,32 +26,8 @@ func printJSON(w io.Writer, v any) error {
 	if err != nil {
 		return err
 	}
-	_, err = fmt.Fprintln(w, escapeControls(string(text))) // package json leaves DEL and C1 as they are
+	_, err = fmt.Fprintln(w, display.Escape(string(text))) // package json leaves DEL and C1 as they are
 	return err
-}
-
-// escapeControls makes text safe for a terminal. It writes control characters other than newlines
-// and tabs as JSON escapes, and replaces invalid UTF-8.
-func escapeControls(text string) string {
-	var escaped strings.Builder
-	for _, r := range text {
-		if unicode.IsControl(r) && r != '\n' && r != '\t' {
-			fmt.Fprintf(&escaped, `\u%04x`, r)
-		} else {
-			escaped.WriteRune(r)
-		}
-	}
-	return escaped.String()
-}
-
-// stripControlChars prevents terminal escape injection through client-supplied names.
-func stripControlChars(s string) string {
-	return strings.Map(func(r rune) rune {
-		if unicode.IsControl(r) {
-			return -1
-		}
-		return r
-	}, s)
 }
 
 // printValue prints entry as a JSON object if --json is set, and text otherwise.
@@ -80,31 +55,12 @@ func bytesEntry(key string, b []byte) wire.Pair {
 	return pair(key+"_base64", base64.StdEncoding.EncodeToString(b))
 }
 
-// quoteIfNeeded quotes s if it would be ambiguous or unsafe on a terminal.
-func quoteIfNeeded(s string) string {
-	if s != "" && strings.IndexFunc(s, needsQuoting) < 0 && utf8.ValidString(s) {
-		return s
-	}
-	return strconv.Quote(s)
-}
-
-func needsQuoting(r rune) bool { return !unicode.IsGraphic(r) || unicode.IsSpace(r) || r == '"' }
-
-// formatMillis formats a duration, rounding to whole seconds from 10s up.
-func formatMillis(ms int64) string {
-	d := time.Duration(ms) * time.Millisecond
-	if d >= 10*time.Second {
-		d = d.Round(time.Second)
-	}
-	return d.String()
-}
-
-// formatName is like quoteIfNeeded, but returns "-" for an empty name.
+// formatName is like display.QuoteIfNeeded, but returns "-" for an empty name.
 func formatName(s string) string {
 	if s == "" {
 		return "-"
 	}
-	return quoteIfNeeded(s)
+	return display.QuoteIfNeeded(s)
 }
 
 func formatBool(b bool) string {
@@ -125,7 +81,7 @@ func formatCell(key string, value any) string {
 		return formatBool(v)
 	}
 	if strings.HasSuffix(key, "_ms") {
-		return formatMillis(toInt64(value))
+		return display.FormatMillis(toInt64(value))
 	}
 	return fmt.Sprint(value)
 }

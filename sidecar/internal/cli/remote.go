@@ -17,7 +17,7 @@ import (
 
 	"github.com/coatcheck/coatcheck/sidecar/client"
 	"github.com/coatcheck/coatcheck/sidecar/internal/config"
-	"github.com/coatcheck/coatcheck/sidecar/internal/status"
+	"github.com/coatcheck/coatcheck/sidecar/internal/display"
 	"github.com/coatcheck/coatcheck/sidecar/internal/wire"
 )
 
@@ -168,7 +168,7 @@ func printStatusField(table io.Writer, key string, value any) {
 	case key == "memory_limit" && toInt64(value) == 0:
 		text = "unlimited"
 	case key == "memory", key == "memory_limit", key == "near_cache.size", strings.HasSuffix(key, "_bytes"):
-		text = status.FormatSize(toInt64(value))
+		text = display.FormatSize(toInt64(value))
 	}
 	fmt.Fprintf(table, "%s\t%s\n", strings.TrimSuffix(key, "_ms"), text)
 }

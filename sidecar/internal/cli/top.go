@@ -11,6 +11,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/coatcheck/coatcheck/sidecar/internal/display"
 	"github.com/coatcheck/coatcheck/sidecar/internal/doctor"
 	"github.com/coatcheck/coatcheck/sidecar/internal/status"
 	"github.com/coatcheck/coatcheck/sidecar/internal/wire"
@@ -45,8 +46,8 @@ The output covers all tenants, so it requires root or the daemon's user.`,
 var topTemplateText string
 
 var topTemplate = template.Must(template.New("").Funcs(template.FuncMap{
-	"count": status.FormatCount, "size": status.FormatSize, "duration": status.FormatMillis, "name": formatName, "sparkline": sparkline,
-	"sanitize": stripControlChars,
+	"count": display.FormatCount, "size": display.FormatSize, "duration": display.FormatMillis, "name": formatName, "sparkline": sparkline,
+	"sanitize": display.EscapeLine,
 }).Parse(topTemplateText))
 
 // topReport is the data of top.

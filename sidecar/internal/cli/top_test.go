@@ -9,7 +9,7 @@ import (
 )
 
 // Bucket names are untrusted input.
-func TestTop_StripsControlCharacters(t *testing.T) {
+func TestTop_EscapesControlCharacters(t *testing.T) {
 	const evil = "Bucket \x1b[2Ja\u009bb\tc"
 	contents := &status.Contents{MemoryDetails: &status.MemoryDetails{Categories: []status.Category{{Name: evil, Entries: 3}}}}
 	report := status.Report{
@@ -22,7 +22,8 @@ func TestTop_StripsControlCharacters(t *testing.T) {
 	if err := topTemplate.Execute(&out, &topReport{report, []doctor.Finding{{Message: evil}}}); err != nil {
 		t.Fatal(err)
 	}
-	for _, want := range []string{"! Bucket [2Jabc\n", "php-fpm: Bucket [2Jabc\n", "\nshop: Bucket [2Jabc\t3\t"} {
+	const escaped = `Bucket \u001b[2Ja\u009bb\u0009c`
+	for _, want := range []string{"! " + escaped + "\n", "php-fpm: " + escaped + "\n", "\nshop: " + escaped + "\t3\t"} {
 		if !strings.Contains(out.String(), want) {
 			t.Errorf("%q is missing in %q", want, out.String())
 		}

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 
+	"github.com/coatcheck/coatcheck/sidecar/internal/display"
 	"github.com/coatcheck/coatcheck/sidecar/internal/status"
 )
 
@@ -43,7 +44,7 @@ func (d *daemon) checkCluster(c check) {
 	}
 	for _, agent := range m.VanishedAgents {
 		c.warn("Check that host and its network. Its locks are held until their leases expire. If it is gone for good, this passes after ten minutes.",
-			"agent %s at %s vanished %s ago without stopping cleanly", agent.Name, agent.IP, status.FormatMillis(agent.SinceMS))
+			"agent %s at %s vanished %s ago without stopping cleanly", agent.Name, agent.IP, display.FormatMillis(agent.SinceMS))
 	}
 	if m.Replicas == 1 {
 		c.warn("Run `coatcheck cluster join --server` on further hosts until there are three servers. If there are, run `coatcheck cluster set-replicas 3`.",

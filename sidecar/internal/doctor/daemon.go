@@ -11,11 +11,11 @@ import (
 	"strconv"
 	"strings"
 	"syscall"
-	"time"
 
 	"github.com/coatcheck/coatcheck/sidecar/client"
 	"github.com/coatcheck/coatcheck/sidecar/internal/account"
 	"github.com/coatcheck/coatcheck/sidecar/internal/config"
+	"github.com/coatcheck/coatcheck/sidecar/internal/display"
 	"github.com/coatcheck/coatcheck/sidecar/internal/platform"
 	"github.com/coatcheck/coatcheck/sidecar/internal/status"
 	"github.com/coatcheck/coatcheck/sidecar/internal/wire"
@@ -130,8 +130,8 @@ func (d *daemon) explainUnreachable(c check, socket string) (fix string) {
 	return fixDaemonFirst
 }
 
-func (d *daemon) uptime() time.Duration {
-	return (time.Duration(d.status.UptimeMS) * time.Millisecond).Round(time.Second)
+func (d *daemon) uptime() string {
+	return display.FormatMillis(d.status.UptimeMS)
 }
 
 func (d *daemon) checkReadiness(c check) {
@@ -188,7 +188,7 @@ func (d *daemon) checkMemoryLimit(c check, setting string, m *status.Contents) {
 	labeledPercent := m.LabeledBytes * 100 / m.MemoryLimit
 	unevictablePercent := m.UnevictableBytes * 100 / m.MemoryLimit
 	usage := fmt.Sprintf("labeled sessions take %d%% of %s (%s), and values and locks that cannot be evicted %d%%",
-		labeledPercent, setting, formatBytes(m.MemoryLimit), unevictablePercent)
+		labeledPercent, setting, display.FormatSize(m.MemoryLimit), unevictablePercent)
 	raise := fmt.Sprintf("Raise %s to %dMiB %s.", setting, max(1, 2*m.MemoryLimit>>20), where)
 	switch {
 	case m.EvictedLabeled > 0:
@@ -231,16 +231,16 @@ func (d *daemon) checkDisk(c check) {
 		return
 	}
 	needed := disk.SnapshotBytes + disk.JournalBytes
-	free := fmt.Sprintf("%s has %s available", disk.Directory, formatBytes(disk.FreeBytes))
+	free := fmt.Sprintf("%s has %s available", disk.Directory, display.FormatSize(disk.FreeBytes))
 	if disk.FreeBytes >= platform.UnlimitedSpace {
 		free = disk.Directory + " is on a file system that reports no size"
 	}
-	fix := fmt.Sprintf("Free at least %s on that file system or enlarge it, or lower journal.snapshot_after.", formatBytes(needed-disk.FreeBytes))
+	fix := fmt.Sprintf("Free at least %s on that file system or enlarge it, or lower journal.snapshot_after.", display.FormatSize(needed-disk.FreeBytes))
 	switch {
 	case disk.FreeBytes <= disk.SnapshotBytes:
-		c.fail(fix, "%s, but the next snapshot needs up to %s", free, formatBytes(disk.SnapshotBytes))
+		c.fail(fix, "%s, but the next snapshot needs up to %s", free, display.FormatSize(disk.SnapshotBytes))
 	case disk.FreeBytes < needed:
-		c.warn(fix, "%s, but the journal and the next snapshot need up to %s", free, formatBytes(needed))
+		c.warn(fix, "%s, but the journal and the next snapshot need up to %s", free, display.FormatSize(needed))
 	case disk.SkipsSyncs:
 		c.warn(fixSlowDisk, "the disk of %s was slow within the last minute, so responses have stopped waiting for it, "+
 			"and a power failure could undo them; fsync takes %d ms", disk.Directory, disk.FsyncMS)
@@ -249,7 +249,7 @@ func (d *daemon) checkDisk(c check) {
 	case disk.FsyncMS >= slowBackgroundFsyncMS:
 		c.warn(fixSlowDisk, "fsync takes %d ms in %s, so a power failure could lose that much more", disk.FsyncMS, disk.Directory)
 	default:
-		c.pass("%s; the journal and the next snapshot need up to %s", free, formatBytes(needed))
+		c.pass("%s; the journal and the next snapshot need up to %s", free, display.FormatSize(needed))
 	}
 }
 
@@ -329,11 +329,4 @@ func (d *daemon) sockets(options Options) []string {
 		return []string{options.Socket}
 	}
 	return append([]string{options.Socket}, d.detailed.Details.Sockets...)
-}
-
-func formatBytes(n int64) string {
-	if n >= 1<<30 {
-		return fmt.Sprintf("%.1f GiB", float64(n)/(1<<30))
-	}
-	return fmt.Sprintf("%.1f MiB", float64(n)/(1<<20))
 }

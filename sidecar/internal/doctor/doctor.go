@@ -18,7 +18,8 @@ import (
 	"slices"
 	"strings"
 	"time"
-	"unicode"
+
+	"github.com/coatcheck/coatcheck/sidecar/internal/display"
 )
 
 // Options configures a run.
@@ -114,12 +115,7 @@ func (c check) record(status Status, fix, format string, args ...any) {
 	}
 }
 
-// sanitize replaces control characters, because a pool's user must not control root's terminal.
+// sanitize escapes control characters, because a pool's user must not control root's terminal.
 func sanitize(text string) string {
-	return strings.Map(func(r rune) rune {
-		if unicode.IsGraphic(r) {
-			return r
-		}
-		return unicode.ReplacementChar
-	}, strings.ReplaceAll(text, "\n", "; ")) // from errors.Join
+	return display.EscapeLine(strings.ReplaceAll(text, "\n", "; ")) // from errors.Join
 }

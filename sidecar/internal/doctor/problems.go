@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/coatcheck/coatcheck/sidecar/internal/display"
 	"github.com/coatcheck/coatcheck/sidecar/internal/status"
 )
 
@@ -64,7 +65,7 @@ func (d *daemon) checkWorkers(c check) {
 // reportLongWait blames the holder only if it has caused most of the wait.
 func reportLongWait(c check, lock status.Lock) {
 	waited := lock.Waiters[0].ElapsedMS
-	message := fmt.Sprintf("a request has been waiting for session %s for %s", lock.Name, status.FormatMillis(waited))
+	message := fmt.Sprintf("a request has been waiting for session %s for %s", lock.Name, display.FormatMillis(waited))
 	if 2*lock.Holder.ElapsedMS < waited {
 		c.warn(fixSlowRoutes, "%s, mostly behind requests that have ended", message)
 		return
@@ -92,7 +93,7 @@ func (d *daemon) checkBackup(c check) {
 	}
 	finished := time.UnixMilli(backup.FinishedAt)
 	ageMS := max(0, time.Since(finished).Milliseconds())
-	message := fmt.Sprintf("the last backup succeeded %s ago, at %s", status.FormatMillis(ageMS), finished.Format(time.RFC3339))
+	message := fmt.Sprintf("the last backup succeeded %s ago, at %s", display.FormatMillis(ageMS), finished.Format(time.RFC3339))
 	if backup.MaxAgeMS != nil && *backup.MaxAgeMS > 0 && ageMS > *backup.MaxAgeMS {
 		c.warn("Read `journalctl -u coatcheck-backup`, or the log of your own job. If you have ended the schedule, "+
 			"take a last backup with `--max-age 0`.", "%s, and the next one is overdue", message)

@@ -6,6 +6,7 @@ import (
 	"fmt"
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
+	"github.com/coatcheck/coatcheck/sidecar/internal/display"
 	"github.com/coatcheck/coatcheck/sidecar/internal/status"
 	"github.com/coatcheck/coatcheck/sidecar/internal/store"
 	"github.com/coatcheck/coatcheck/sidecar/internal/wire"
@@ -63,7 +64,7 @@ func (m Memory) CheckFit() error {
 	}
 	if admitted, _ := m.measureRoom(m.capacity.SettingBytes); m.neededBytes() > admitted {
 		return fmt.Errorf("the sessions do not fit: with those already stored, they need %s, and there is room for %s; %s",
-			status.FormatSize(m.neededBytes()), status.FormatSize(admitted), m.recommendLimit())
+			display.FormatSize(m.neededBytes()), display.FormatSize(admitted), m.recommendLimit())
 	}
 	return nil
 }
@@ -75,7 +76,7 @@ func (m Memory) CheckShare() error {
 	}
 	if _, guaranteed := m.measureRoom(m.capacity.SettingBytes); m.neededBytes() > guaranteed {
 		return fmt.Errorf("the store's sessions need %s, but their guaranteed share is %s, so other writes can log users out; %s",
-			status.FormatSize(m.neededBytes()), status.FormatSize(guaranteed), m.recommendLimit())
+			display.FormatSize(m.neededBytes()), display.FormatSize(guaranteed), m.recommendLimit())
 	}
 	return nil
 }

@@ -11,7 +11,7 @@ import (
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/app"
 	"github.com/coatcheck/coatcheck/sidecar/internal/config"
-	"github.com/coatcheck/coatcheck/sidecar/internal/status"
+	"github.com/coatcheck/coatcheck/sidecar/internal/display"
 	"github.com/coatcheck/coatcheck/sidecar/internal/survey"
 )
 
@@ -115,14 +115,14 @@ func (h *host) checkMemory(limit int64, v *visitor) error {
 	}
 	if used*100 > limit*usablePercent {
 		return h.refuseWithLines(
-			fmt.Sprintf("the cluster's data takes %s, which this host's memory limit of %s cannot hold", status.FormatSize(used), status.FormatSize(limit)),
+			fmt.Sprintf("the cluster's data takes %s, which this host's memory limit of %s cannot hold", display.FormatSize(used), display.FormatSize(limit)),
 			"[memory]\n"+config.FormatSetting("limit", formatExactSize(clusterLimit>>20<<20)))
 	}
 	previous := "unlimited"
 	if clusterLimit > 0 {
-		previous = status.FormatSize(clusterLimit)
+		previous = display.FormatSize(clusterLimit)
 	}
 	h.printf("This host lowers the cluster's memory limit from %s to %s; the data takes %s. To avoid that, raise memory.limit here.",
-		previous, status.FormatSize(limit), status.FormatSize(used))
+		previous, display.FormatSize(limit), display.FormatSize(used))
 	return nil
 }

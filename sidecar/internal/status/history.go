@@ -3,6 +3,8 @@ package status
 import (
 	"slices"
 	"time"
+
+	"github.com/coatcheck/coatcheck/sidecar/internal/display"
 )
 
 // The history covers one hour, with HistorySize samples taken HistoryInterval apart.
@@ -39,10 +41,10 @@ func (d *Details) Series() []Series {
 		}
 		return s
 	}
-	ms := func(v float64) string { return FormatMillis(int64(v + .5)) }
+	ms := func(v float64) string { return display.FormatMillis(int64(v + .5)) }
 	return []Series{
-		newSeries("Requests per second", FormatRate, func(s Sample) float64 { return s.Requests }),
-		newSeries("Sessions", FormatRate, func(s Sample) float64 { return float64(s.Sessions) }),
+		newSeries("Requests per second", display.FormatRate, func(s Sample) float64 { return s.Requests }),
+		newSeries("Sessions", display.FormatRate, func(s Sample) float64 { return float64(s.Sessions) }),
 		newSeries("Average lock hold time", ms, func(s Sample) float64 { return s.HeldMS }),
 		newSeries("Average lock wait time", ms, func(s Sample) float64 { return s.WaitedMS }),
 	}

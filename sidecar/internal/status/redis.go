@@ -3,6 +3,8 @@ package status
 import (
 	"fmt"
 	"strings"
+
+	"github.com/coatcheck/coatcheck/sidecar/internal/display"
 )
 
 // The values of UnsupportedRequest.Kind.
@@ -37,7 +39,7 @@ func (requests UnsupportedRequests) String() string {
 		case UnsupportedCrossGroup:
 			name += " across replication groups without redis.split_transactions"
 		}
-		items = append(items, fmt.Sprintf("%s (%s)", name, FormatCount(r.Count)))
+		items = append(items, fmt.Sprintf("%s (%s)", name, display.FormatCount(r.Count)))
 	}
 	if more := len(requests) - maxListed; more > 0 {
 		items = append(items, fmt.Sprintf("and %d more", more))

@@ -34,7 +34,7 @@ type EndedSession struct {
 // ServerHistory describes the history of a server, or of a standalone daemon, which has no name.
 type ServerHistory struct {
 	Name          string `json:"name"`
-	Absence       string `json:"absence,omitempty"` // silent or older; the times are then unknown
+	Absence       string `json:"absence,omitempty"` // silent; the times are then unknown
 	StartedAt     int64  `json:"started_at,omitempty"`
 	CompleteSince int64  `json:"complete_since,omitempty"`
 }

@@ -3,6 +3,7 @@ package migrate
 import (
 	"path/filepath"
 	"regexp"
+	"strings"
 	"testing"
 	"time"
 
@@ -25,12 +26,12 @@ func TestImport_PredictsTheWait(t *testing.T) {
 	preview := startCLI(t, d, append([]string{"import", "--dry-run"}, source...)...)
 	requireSuccess(t, preview, "1 to copy")
 	for _, log := range []string{preview.Log(), startImport(t, d, source...).Log()} {
-		match := regexp.MustCompile(`requests will wait for about (\S+s)`).FindStringSubmatch(log)
+		match := regexp.MustCompile(`requests will wait for about (\S+ m?s)`).FindStringSubmatch(log)
 		if match == nil {
 			t.Fatalf("the output has no prediction:\n%s", log)
 		}
 		// The final pass follows a query that may just have begun.
-		if wait, err := time.ParseDuration(match[1]); err != nil || wait < 2*time.Second {
+		if wait, err := time.ParseDuration(strings.ReplaceAll(match[1], " ", "")); err != nil || wait < 2*time.Second {
 			t.Errorf("predicted wait = %s, want the time of two queries", match[1])
 		}
 	}

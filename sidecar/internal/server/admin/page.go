@@ -12,6 +12,7 @@ import (
 	"strings"
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
+	"github.com/coatcheck/coatcheck/sidecar/internal/display"
 	"github.com/coatcheck/coatcheck/sidecar/internal/locks"
 	"github.com/coatcheck/coatcheck/sidecar/internal/status"
 	"github.com/coatcheck/coatcheck/sidecar/internal/survey"
@@ -24,10 +25,10 @@ import (
 var web embed.FS
 
 var templates = template.Must(template.New("").Funcs(template.FuncMap{
-	"count":    status.FormatCount,
-	"size":     status.FormatSize,
-	"duration": status.FormatMillis,
-	"rate":     status.FormatRate,
+	"count":    display.FormatCount,
+	"size":     display.FormatSize,
+	"duration": display.FormatMillis,
+	"rate":     display.FormatRate,
 	"join":     strings.Join,
 	"prose":    renderProse,
 	"cells":    workerCells,

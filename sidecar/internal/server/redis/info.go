@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/coatcheck/coatcheck/sidecar/internal/command"
+	"github.com/coatcheck/coatcheck/sidecar/internal/display"
 	"github.com/coatcheck/coatcheck/sidecar/internal/status"
 )
 
@@ -32,7 +33,7 @@ func runInfo(c *conn, args [][]byte) errorReply {
 			"process_id", os.Getpid(), "uptime_in_seconds", uptime, "uptime_in_days", uptime / 86400,
 		}},
 		{"Clients", []any{"connected_clients", c.Tenant.Connections.Used(), "maxclients", c.maxClients()}},
-		{"Memory", []any{"used_memory", stats.Bytes, "used_memory_human", status.FormatSize(stats.Bytes), "maxmemory", stats.Limit}},
+		{"Memory", []any{"used_memory", stats.Bytes, "used_memory_human", display.FormatSize(stats.Bytes), "maxmemory", stats.Limit}},
 		{"Stats", []any{
 			"total_connections_received", c.s.lastID.Load(), "total_commands_processed", c.Tenant.Requests(),
 			"total_net_input_bytes", c.s.inputBytes.Load(), "total_net_output_bytes", c.s.outputBytes.Load(),

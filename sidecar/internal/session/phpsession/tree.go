@@ -9,7 +9,8 @@ import (
 	"io"
 	"strconv"
 	"strings"
-	"unicode"
+
+	"github.com/coatcheck/coatcheck/sidecar/internal/display"
 )
 
 // maxTreeDepth bounds the indentation, and thereby the size of a tree.
@@ -59,15 +60,7 @@ func indentJSON(data string) string {
 	} else {
 		_ = json.Indent(&indented, []byte(data), "", "  ")
 	}
-	var out strings.Builder
-	for _, r := range strings.TrimSpace(indented.String()) {
-		if r == '\n' || unicode.IsGraphic(r) {
-			out.WriteRune(r)
-		} else {
-			fmt.Fprintf(&out, `\u%04x`, r)
-		}
-	}
-	return out.String() + "\n"
+	return display.Escape(strings.TrimSpace(indented.String())) + "\n"
 }
 
 // treeWriter prints the output of serialize() as it scans it.
@@ -90,7 +83,7 @@ func (w *treeWriter) writeEntries(depth int) {
 }
 
 func (w *treeWriter) writeEntry(key string, depth int) {
-	fmt.Fprintf(&w.out, "%*s%s: ", 2*depth, "", formatName(key))
+	fmt.Fprintf(&w.out, "%*s%s: ", 2*depth, "", display.QuoteIfNeeded(key))
 	w.writeValue(depth)
 }
 
@@ -107,24 +100,24 @@ func (w *treeWriter) writeValue(depth int) {
 	case "b:":
 		fmt.Fprintln(&w.out, w.readUntil(';') != "0")
 	case "i:", "d:":
-		fmt.Fprintln(&w.out, formatName(w.readUntil(';')))
+		fmt.Fprintln(&w.out, display.QuoteIfNeeded(w.readUntil(';')))
 	case "r:", "R:":
-		fmt.Fprintln(&w.out, "reference to value", formatName(w.readUntil(';')))
+		fmt.Fprintln(&w.out, "reference to value", display.QuoteIfNeeded(w.readUntil(';')))
 	case "E:":
-		fmt.Fprintln(&w.out, "enum", formatName(w.readString(";")))
+		fmt.Fprintln(&w.out, "enum", display.QuoteIfNeeded(w.readString(";")))
 	case "s:":
 		w.writeString(w.readString(";"), depth)
 	case "a:":
 		w.out.WriteString("array\n")
 		w.writeEntries(depth + 1)
 	case "O:":
-		fmt.Fprintln(&w.out, "object", formatName(w.readString(":")))
+		fmt.Fprintln(&w.out, "object", display.QuoteIfNeeded(w.readString(":")))
 		w.writeEntries(depth + 1)
 	case "C:":
 		class := w.readString(":")
 		size := w.readLength()
 		w.expect("{")
-		fmt.Fprintln(&w.out, "object", formatName(class), strconv.Quote(w.readBytes(size)))
+		fmt.Fprintln(&w.out, "object", display.QuoteIfNeeded(class), strconv.Quote(w.readBytes(size)))
 		w.expect("}")
 	default:
 		w.failed = true
@@ -142,16 +135,4 @@ func (w *treeWriter) writeString(text string, depth int) {
 		}
 	}
 	fmt.Fprintln(&w.out, strconv.Quote(text))
-}
-
-// formatName quotes a key or a class only if it could be mistaken for something else. It leaves the
-// backslashes of a namespace alone.
-func formatName(name string) string {
-	isSpecial := func(r rune) bool {
-		return !unicode.IsGraphic(r) || r == ' ' || r == '"' || r == unicode.ReplacementChar
-	}
-	if name == "" || strings.ContainsFunc(name, isSpecial) {
-		return strconv.Quote(name)
-	}
-	return name
 }

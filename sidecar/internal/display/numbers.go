@@ -1,4 +1,4 @@
-package status
+package display
 
 import (
 	"fmt"
@@ -35,12 +35,14 @@ func FormatSize(n int64) string {
 	return fmt.Sprintf("%.1f %s", v, units[i])
 }
 
-// FormatMillis formats a duration in milliseconds with a human-readable unit.
-func FormatMillis(ms int64) string {
-	d := time.Duration(ms) * time.Millisecond
+// FormatMillis is like FormatDuration, for the milliseconds of a response.
+func FormatMillis(ms int64) string { return FormatDuration(time.Duration(ms) * time.Millisecond) }
+
+// FormatDuration formats a duration with a human-readable unit.
+func FormatDuration(d time.Duration) string {
 	switch {
 	case d < time.Second:
-		return fmt.Sprintf("%d ms", ms)
+		return fmt.Sprintf("%d ms", d.Milliseconds())
 	case d < 10*time.Second:
 		return fmt.Sprintf("%.1f s", d.Seconds())
 	case d < 2*time.Minute:

@@ -23,6 +23,7 @@ use Coatcheck\Laravel\Session\RequestTracker;
 use Coatcheck\Laravel\Tenancy\Tenancy;
 use Illuminate\Cache\RateLimiter;
 use Illuminate\Console\Scheduling\EventMutex as SchedulerMutex;
+use Illuminate\Contracts\Config\Repository as Config;
 use Illuminate\Contracts\Console\Kernel as ConsoleKernel;
 use Illuminate\Foundation\Console\AboutCommand;
 use Illuminate\Foundation\Http\Events\RequestHandled;
@@ -58,7 +59,7 @@ final class CoatcheckServiceProvider extends ServiceProvider
         }
         // An import's line in a pool names a namespace, so it leaves the pool's other applications alone.
         if (($namespace = getenv('COATCHECK_SWITCH')) !== false && $namespace === RedisKeyspace::nameSessions($config)) {
-            $config->set('session.driver', 'coatcheck');
+            $this->switchAfterImport($config);
         }
         if (($settings['coatcheck']['dsn'] ?? null) === 'coatcheck://memory') {
             InMemoryMode::enable($this->app);
@@ -125,6 +126,17 @@ final class CoatcheckServiceProvider extends ServiceProvider
                     return $this->setAction([$actionKey => true] + $this->getAction());
                 });
             }
+        }
+    }
+
+    /** An import fills only the central namespace, where a tenant's cookie would log in the central user with its ID. */
+    private function switchAfterImport(Config $config): void
+    {
+        if (Tenancy::separates($config, 'sessions')) {
+            error_log('coatcheck: ignored COATCHECK_SWITCH, because an import cannot move the sessions of tenants. Remove it, '
+                . 'end the imported sessions with coatcheck sessions end --prefix, and use dual writes');
+        } else {
+            $config->set('session.driver', 'coatcheck');
         }
     }
 

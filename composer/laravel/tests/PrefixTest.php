@@ -150,6 +150,24 @@ final class PrefixTest extends DifferentialTestCase
         }
     }
 
+    public function testLineOfAnImportLeavesTenantsWithOwnSessionsOnTheOldDriver(): void
+    {
+        $log = tempnam(sys_get_temp_dir(), 'coatcheck');
+        $previousLog = ini_set('error_log', $log);
+        putenv("COATCHECK_SWITCH=laravel:shop:$this->prefix");
+        try {
+            foreach (['separate' => 'file', 'sessions' => 'file', 'cache' => 'coatcheck', 'shared' => 'coatcheck'] as $tenants => $driver) {
+                $config = ['coatcheck.prefix' => 'shop', 'coatcheck.tenants' => $tenants, 'coatcheck.session' => [], 'session.driver' => 'file'];
+                self::assertSame($driver, $this->createApplication($config)->make('session')->getDefaultDriver(), $tenants);
+            }
+            self::assertSame(2, substr_count(file_get_contents($log), 'use dual writes'));
+        } finally {
+            putenv('COATCHECK_SWITCH');
+            ini_set('error_log', (string) $previousLog);
+            unlink($log);
+        }
+    }
+
     public function testSettingsInReadmeKeepQueuedJobs(): void
     {
         self::assertSame(1, preg_match('/```ini(.*?)```/s', file_get_contents(__DIR__ . '/../README.md'), $block));

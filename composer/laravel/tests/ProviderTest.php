@@ -138,6 +138,18 @@ final class ProviderTest extends LaravelTestCase
         }
     }
 
+    public function testStatusSaysThatItsPrefixIsNotTheTenants(): void
+    {
+        self::assertStringNotContainsString('tenant', $this->artisan('coatcheck:status')[1]);
+        $this->app = $this->createApplication(['coatcheck.tenants' => 'separate', 'multitenancy.current_tenant_container_key' => 'currentTenant']);
+        $this->app->make('config')->set('session.driver', 'file');
+        [$code, $output] = $this->artisan('coatcheck:status');
+        self::assertSame(0, $code);
+        self::assertStringContainsString("Each tenant's sessions have a longer prefix", $output);
+        self::assertStringContainsString('An import cannot move them', $output);
+        self::assertStringNotContainsString('or coatcheck import', $output);
+    }
+
     public function testStatusFailsForAUserThatIsDeniedValues(): void
     {
         $transport = $this->createStub(TransportInterface::class);

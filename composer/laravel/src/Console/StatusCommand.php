@@ -11,6 +11,7 @@ use Coatcheck\ExceptionInterface;
 use Coatcheck\Laravel\Cache\CoatcheckStore;
 use Coatcheck\Laravel\ClientRegistry;
 use Coatcheck\Laravel\Session\CoatcheckSessionHandler;
+use Coatcheck\Laravel\Tenancy\Tenancy;
 use Illuminate\Console\Command;
 use Symfony\Component\Console\Output\OutputInterface;
 
@@ -58,9 +59,13 @@ final class StatusCommand extends Command
             $status,
         ));
         $this->output->writeln($hints, OutputInterface::OUTPUT_RAW);
+        $hasTenantSessions = Tenancy::separates($config, 'sessions');
+        if ($hasTenantSessions) {
+            $this->line("Each tenant's sessions have a longer prefix, which coatcheck sessions shows. An import cannot move them.");
+        }
         if ($status['session'] !== 'coatcheck' && $stage === null) {
             $this->warn("The default session driver is {$status['session']}. Changing it logs every user out.");
-            $this->explainSwitch('SESSION_DRIVER', 'migrate the sessions first, with dual writes or coatcheck import');
+            $this->explainSwitch('SESSION_DRIVER', 'migrate the sessions first, with dual writes' . ($hasTenantSessions ? '' : ' or coatcheck import'));
         }
         if ($status['cache'] !== 'coatcheck') {
             $this->warn("The default cache driver is {$status['cache']}. Changing it leaves its values and locks behind.");

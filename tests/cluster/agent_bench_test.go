@@ -113,6 +113,15 @@ func (bed testbed) compareStores(b *testing.B) {
 		compareTargets(b, readers, workers[:1])
 	})
 
+	b.Run("view", func(b *testing.B) {
+		viewers := slices.Clone(targets)
+		for i := range viewers {
+			viewers[i].run(b, workers[:1], 100*ms) // creates the session
+			viewers[i].IsView = true
+		}
+		compareTargets(b, viewers, workers[:1])
+	})
+
 	var keys []string
 	for i := range 100 {
 		key, value := fmt.Sprint("key", i), strings.Repeat("v", 100)

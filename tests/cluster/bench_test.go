@@ -30,6 +30,8 @@ type benchTarget struct {
 	Keys     []string // if set, a cycle reads these keys instead of a session
 	// ReadAndClose makes a cycle only read its session, which the worker must have written before.
 	ReadAndClose bool
+	// IsView makes a cycle lock such a session and close it unchanged. A pause follows, as between pages.
+	IsView bool
 
 	// These configure phpredis. With WaitsForReplica, WAIT 1 follows the lock and the write, so that
 	// both survive a node failure, as they do in a cluster.

@@ -2,10 +2,12 @@ package apps
 
 import (
 	"fmt"
+	"net"
 	"os"
 	"path/filepath"
 	"slices"
 	"strconv"
+	"strings"
 	"testing"
 	"time"
 
@@ -88,56 +90,87 @@ func TestWordPress_CompareDatabaseCost(t *testing.T) {
 	t.Logf("median CPU time of the database: redis-cache %v, coatcheck %v, %.2fx", redis, ours, ours.Seconds()/redis.Seconds())
 }
 
-// TestWordPress_ComparePageTimes reports the time of a warm front page with and without the near
-// cache, in interleaved rounds.
-func TestWordPress_ComparePageTimes(t *testing.T) {
-	const rounds, warmUpRounds = 31, 8
-	if os.Getenv("COATCHECK_BENCH_PAGES") == "" {
-		t.Skip("set COATCHECK_BENCH_PAGES=1")
+// TestWordPress_CompareClusterPages reports the times of whole pages through an agent, beside those with
+// redis-cache. The links to the servers and to Redis have the same delay.
+func TestWordPress_CompareClusterPages(t *testing.T) {
+	const linkDelay = time.Millisecond
+	plugin := os.Getenv("REDIS_CACHE_PLUGIN")
+	if plugin == "" {
+		t.Skip("set REDIS_CACHE_PLUGIN to the directory of the redis-cache plugin")
 	}
 	fixture := newWordPressFixture(t)
 	fixture.startSite(t, templateDatabase, false).install()
-	cluster := harness.StartDelayedCluster(t, "", time.Millisecond)
-	const noNearCache = "[memory]\nnear_cache = 0\n"
-	targets := []struct {
-		name   string
-		config siteConfig
-		site   *wordpress
-		times  []time.Duration
-	}{
-		{name: "no object cache"},
-		{name: "standalone", config: siteConfig{extension: true, settings: noNearCache}},
-		{name: "standalone, near cache", config: siteConfig{extension: true}},
-		{name: "agent", config: siteConfig{extension: true, cluster: cluster, settings: noNearCache}},
-		{name: "agent, near cache", config: siteConfig{extension: true, cluster: cluster}},
-		{name: "agent, near cache, no extension", config: siteConfig{cluster: cluster}},
+	cluster := harness.StartDelayedCluster(t, "", linkDelay)
+	startSite := func(name string, config siteConfig) timedSite {
+		config.workers = 1
+		site := timedSite{name: name, wordpress: fixture.startSiteWith(t, name, config)}
+		site.admin = site.newBrowser()
+		site.logIn(site.admin)
+		return site
 	}
-	for i := range targets {
-		targets[i].config.workers = 1
-		targets[i].site = fixture.startSiteWith(t, fmt.Sprint("bench", i), targets[i].config)
-		if i > 0 {
-			targets[i].site.installDropIn()
+	redis := startSite("redis", siteConfig{})
+	redis.useRedisCacheAt(plugin, startDelayedRedis(t, linkDelay))
+	agent := startSite("agent", siteConfig{cluster: cluster, extension: true})
+	agent.installDropIn()
+	stream := startSite("agent_without_extension", siteConfig{cluster: cluster})
+	stream.installDropIn()
+	sites := []timedSite{redis, agent, stream, startSite("no_object_cache", siteConfig{})}
+
+	comparePage(t, "front page", sites, func(s timedSite) { s.expectPageContains("/", "Hello world!") })
+	comparePage(t, "list of posts in wp-admin", sites, func(s timedSite) {
+		if body := s.getAdminPage(s.admin, "edit.php"); !strings.Contains(body, "Hello world!") {
+			t.Fatalf("%s does not list the post:\n%s", s.name, body)
 		}
-	}
-	for round := range warmUpRounds + rounds {
-		for i := range targets {
+	})
+	comparePage(t, "publishing a post", sites, func(s timedSite) { s.publish(s.admin, "Post") })
+}
+
+// timedSite is one column of a comparison.
+type timedSite struct {
+	*wordpress
+	name  string
+	admin *browser
+}
+
+// comparePage logs each site's median time, and the median of its rounds' ratios to the first site.
+func comparePage(t *testing.T, page string, sites []timedSite, request func(timedSite)) {
+	const rounds, warmUpRounds = 41, 20
+	times := make([][]float64, len(sites)) // milliseconds, by site and round
+	ratios := make([][]float64, len(sites))
+	for round := -warmUpRounds; round < rounds; round++ {
+		for i, site := range sites {
 			start := time.Now()
-			targets[i].site.expectPageContains("/", "Hello world!")
-			if round >= warmUpRounds {
-				targets[i].times = append(targets[i].times, time.Since(start).Round(100*time.Microsecond))
+			request(site)
+			if round >= 0 {
+				times[i] = append(times[i], time.Since(start).Seconds()*1000)
+				ratios[i] = append(ratios[i], times[i][round]/times[0][round])
 			}
 		}
 	}
-	for _, target := range targets {
-		slices.Sort(target.times)
-		t.Logf("%-32s median %v (interquartile range %v-%v)",
-			target.name, target.times[rounds/2], target.times[rounds/4], target.times[rounds*3/4])
+	for i, site := range sites {
+		slices.Sort(times[i])
+		slices.Sort(ratios[i])
+		t.Logf("%-26s %-24s %6.1f ms, %.2fx %s", page, site.name, times[i][rounds/2], ratios[i][rounds/2], sites[0].name)
 	}
+}
+
+// startDelayedRedis returns a socket whose link to a new Redis has the delay in each direction.
+func startDelayedRedis(t *testing.T, delay time.Duration) string {
+	server := harness.StartRedis(t)
+	socket := filepath.Join(filepath.Dir(server), "delayed.sock")
+	l, err := net.Listen("unix", socket)
+	harness.Must(t, err)
+	harness.ServeDelayed(t, l, delay, func() (net.Conn, error) { return net.Dial("unix", server) })
+	return socket
 }
 
 func (w *wordpress) useRedisCache(plugin string) {
 	w.t.Helper()
-	socket := harness.StartRedis(w.t)
+	w.useRedisCacheAt(plugin, harness.StartRedis(w.t))
+}
+
+func (w *wordpress) useRedisCacheAt(plugin, socket string) {
+	w.t.Helper()
 	harness.Must(w.t, os.Chmod(socket, 0o666))
 	w.setOverride("socket", socket)
 	cp(w.t, "-rL", plugin, filepath.Join(w.content, "plugins/redis-cache"))

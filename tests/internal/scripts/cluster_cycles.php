@@ -5,7 +5,7 @@
  *
  * Each input line is a JSON target with Handler, Socket, Session and End (an hrtime() deadline).
  * If it has Keys, a cycle reads those with one mget instead. With ReadAndClose, it only reads the
- * session. Locks and WaitsForReplica configure phpredis.
+ * session, and with IsView, it closes it unchanged. Locks and WaitsForReplica configure phpredis.
  * Each output line is a JSON array of cycle latencies in nanoseconds.
  */
 
@@ -37,6 +37,19 @@ function measureReads(object $target, ?Redis $redis, int $count): array
         session_id($target->Session);
         if (!session_start(['read_and_close' => true]) || !replicate($target, $redis) || $_SESSION['n'] !== $count) {
             throw new RuntimeException("a read from $target->Socket failed");
+        }
+        $latencies[] = hrtime(true) - $start;
+    }
+    return $latencies;
+}
+
+/** Returns the latencies of pages that change nothing. Back to back, each would wait for the last one's release. */
+function measureViews(object $target, ?Redis $redis, int $count): array
+{
+    for ($latencies = []; ($start = hrtime(true)) < $target->End; usleep(20_000)) {
+        session_id($target->Session);
+        if (!session_start() || !replicate($target, $redis) || $_SESSION['n'] !== $count || !session_write_close()) {
+            throw new RuntimeException("a view from $target->Socket failed");
         }
         $latencies[] = hrtime(true) - $start;
     }
@@ -79,8 +92,9 @@ while (($line = fgets(STDIN)) !== false) {
     }
     ini_set('session.save_handler', $target->Handler);
     session_save_path($path);
-    if ($target->ReadAndClose) {
-        fwrite(STDOUT, json_encode(measureReads($target, $redis, $counts[$target->Session])) . "\n");
+    if ($target->ReadAndClose || $target->IsView) {
+        $measure = $target->IsView ? measureViews(...) : measureReads(...);
+        fwrite(STDOUT, json_encode($measure($target, $redis, $counts[$target->Session])) . "\n");
         continue;
     }
     if (!isset($counts[$target->Session])) {

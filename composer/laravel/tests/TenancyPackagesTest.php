@@ -101,9 +101,35 @@ final class TenancyPackagesTest extends LaravelTestCase
     public function testEditOfTheModelIsFollowed(): void
     {
         $this->boot('spatie', $this->acme)->recordVisit();
-        $this->acme->setRawAttributes(['created_at' => '2021-01-01 00:00:00'] + $this->acme->getAttributes())->setDateFormat('Y-m-d H:i:s');
-        self::assertNull($this->boot('spatie', null)->app->make('events')->until('eloquent.saving: ' . $this->acme::class, $this->acme));
+        $this->saveWithDate($this->acme, '2021-01-01 00:00:00');
         self::assertSame(self::SECOND_VISIT, $this->boot('spatie', $this->acme)->recordVisit());
+    }
+
+    public function testEditBeforeTheFirstRequestKeepsTheFormerName(): void
+    {
+        $this->boot('spatie', TenancyPackage::createTenant('zeta'))->recordVisit();
+        $this->saveWithDate($this->acme, date('Y-m-d H:i:s', time() + 60));
+        self::assertStringEndsWith('|db_acme', $this->boot('spatie', $this->acme)->store()->valuesBucket());
+    }
+
+    public function testSuccessorWithAnEarlierDateStartsEmpty(): void
+    {
+        $this->boot('spatie', $this->acme)->recordVisit();
+        $imported = $this->acme->newInstance()->forceFill(['id' => 'acme', 'database' => 'db_acme']);
+        $this->saveWithDate($imported, '2015-01-01 00:00:00');
+        $backdated = TenancyPackage::createTenant('acme', '2022-01-01 00:00:00');
+        foreach ([self::FIRST_VISIT, self::SECOND_VISIT] as $expected) {
+            self::assertSame($expected, $this->boot('spatie', TenancyPackage::createTenant('acme', '2015-01-01 00:00:00'))->recordVisit());
+        }
+        $this->saveWithDate($backdated, '2010-01-01 00:00:00');
+        self::assertSame(self::FIRST_VISIT, $this->boot('spatie', $backdated)->recordVisit());
+    }
+
+    public function testOtherModelWithATenantsKeyIsNoSuccessor(): void
+    {
+        $this->boot('spatie', $this->acme)->recordVisit();
+        $this->saveWithDate($this->acme->newInstance()->setTable('users')->forceFill(['id' => 'acme']), '2015-01-01 00:00:00');
+        self::assertSame(self::SECOND_VISIT, $this->boot('spatie', TenancyPackage::createTenant('acme', '2015-01-01 00:00:00'))->recordVisit());
     }
 
     /** @dataProvider provideVariants */
@@ -301,6 +327,12 @@ final class TenancyPackagesTest extends LaravelTestCase
         $this->package = new TenancyPackage($this->app, $variant);
         $this->package->switchTo($tenant);
         return $this;
+    }
+
+    private function saveWithDate(Model $model, string $createdAt): void
+    {
+        $model->setRawAttributes(['created_at' => $createdAt] + $model->getAttributes())->setDateFormat('Y-m-d H:i:s');
+        self::assertNull($this->boot('spatie', null)->app->make('events')->until('eloquent.saving: ' . $model::class, $model));
     }
 
     /** @return list<int|bool> results that differ if an earlier visit used the same keys */

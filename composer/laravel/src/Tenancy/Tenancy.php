@@ -168,17 +168,13 @@ final class Tenancy
         }
     }
 
-    private function followEdit(Model $model): void
+    private function followSave(Model $model): void
     {
-        $column = $model->exists && $model->usesTimestamps() ? $model->getCreatedAtColumn() : null;
-        if ($column === null || !$model->isDirty($column) || !$this->hasTenants()) {
-            return;
+        $column = $model->usesTimestamps() ? $model->getCreatedAtColumn() : null;
+        if ($column !== null && $model->isDirty($column) && $this->hasTenants()) {
+            // The model may be no tenant, so an outage must not fail its save.
+            rescue(fn () => $this->names($this->app->make(ClientInterface::class))->followSave($model), report: false);
         }
-        // The model may be no tenant, so an outage must not fail its save. A missed edit is logged as a successor.
-        rescue(function () use ($model): void {
-            $before = new Tenant((clone $model)->setRawAttributes($model->getRawOriginal()), false);
-            $this->names($this->app->make(ClientInterface::class))->followEdit($before, new Tenant($model, false));
-        }, report: false);
     }
 
     /** @psalm-suppress UndefinedInterfaceMethod the application is Laravel's container */
@@ -195,8 +191,8 @@ final class Tenancy
             'Stancl\Tenancy\Events\TenancyBootstrapped', 'Stancl\Tenancy\Events\EndingTenancy',
             'Spatie\Multitenancy\Events\MadeTenantCurrentEvent', JobProcessing::class,
         ], fn () => $this->findApplication()->forgetInstance(self::NEXT_TENANT));
-        // By the time of "updated", stancl's models have forgotten their original attributes.
-        $events->listen('eloquent.saving: *', fn (string $event, array $models) => $this->followEdit($models[0]));
+        // After a save, stancl's models have forgotten their original attributes, and a new tenant's seeders have run.
+        $events->listen('eloquent.saving: *', fn (string $event, array $models) => $this->followSave($models[0]));
         if ($this->app->runningInConsole()) {
             // Each run of the scheduler resolves its schedule first. A task may then leave any tenant current.
             $this->app->beforeResolving(Schedule::class, function (): void {

@@ -47,10 +47,11 @@ final class Tenant
 
     private static function findCreationTime(Model $tenant): string
     {
-        $column = $tenant->exists && $tenant->usesTimestamps() ? $tenant->getCreatedAtColumn() : null;
+        $column = $tenant->usesTimestamps() ? $tenant->getCreatedAtColumn() : null;
         return (string) match (true) {
             $column === null => '',
             array_key_exists($column, $tenant->getAttributes()) => $tenant->getAttributes()[$column],
+            !$tenant->exists => '',
             default => ((array) $tenant->newModelQuery()->whereKey($tenant->getKey())->toBase()->first())[$column] ?? '', // not selected
         };
     }

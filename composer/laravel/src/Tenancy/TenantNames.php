@@ -8,6 +8,7 @@ use Coatcheck\Client\ClientInterface;
 use Coatcheck\Client\Reason;
 use Coatcheck\Exception as CoatcheckException;
 use Coatcheck\RefusedException;
+use Illuminate\Database\Eloquent\Model;
 
 /**
  * Assigns the suffix that a tenant has in a keyspace, and records it in the daemon, so that no later change of
@@ -108,8 +109,8 @@ final class TenantNames
     }
 
     /**
-     * Returns who a tenant is, even if its creation time was edited. Only a successor can have been created
-     * after the latest tenant with its key, so an earlier time is a backfill. Each time keeps its identity.
+     * Returns who a tenant is, even if its creation time was edited. A time after that of the latest tenant with
+     * its key is a successor's. An earlier one is a backfill, unless a model was created with it. Each time keeps its identity.
      *
      * @return array{id: string, createdBy: int, predatesUpgrade: bool}
      *
@@ -123,29 +124,39 @@ final class TenantNames
         }
         $latestKey = 'latest:' . sha1("$this->site\0$tenant->key");
         unset($this->recent[$latestKey]); // a successor must not be compared with the tenant before last
+        if ($tenant->source instanceof Model) {
+            $this->record($this->nameTable($tenant->source), '');
+        }
+        $isNew = $this->read('new:' . $this->nameIdentity($tenant->id)) !== null;
         $own = ['id' => $tenant->id, 'createdBy' => min($tenant->createdAt ?: time(), time())];
-        $first = $own + ['predatesUpgrade' => $tenant->createdAt <= $this->findUpgradeTime()];
+        $first = $own + ['predatesUpgrade' => $tenant->createdAt <= $this->findUpgradeTime() && !$isNew];
         $identity = json_decode($this->record($latestKey, json_encode($first)), true);
-        $isBackfill = $tenant->createdAt !== 0 && $tenant->createdAt < $identity['createdBy'];
+        $isBackfill = !$isNew && $tenant->createdAt !== 0 && $tenant->createdAt < $identity['createdBy'];
         if ($identity['id'] !== $tenant->id && !$isBackfill) {
             $identity = $own + ['predatesUpgrade' => false];
             rescue(fn () => $this->client->bucket(self::BUCKET)->set($latestKey, json_encode($identity)), report: false); // a full store keeps serving
-            ($this->warn)('coatcheck: tenant ' . json_encode($tenant->key) . " has a later created_at than before, so it is taken for a deleted one's "
+            ($this->warn)('coatcheck: tenant ' . json_encode($tenant->key) . " has another created_at than before, so it is taken for a deleted one's "
                 . 'successor, and starts without sessions, cache and locks. If it is the same tenant, restore the date, and edit it through the model');
         }
         return json_decode($this->record($this->nameIdentity($tenant->id), json_encode($identity)), true);
     }
 
     /**
-     * Lets a tenant keep its identity under a new creation time. Any other model has none to keep.
+     * Notes a creation time that the application is about to save. An edited tenant keeps its identity, and a new one gets its own.
      *
      * @throws CoatcheckException if a request fails
      */
-    public function followEdit(Tenant $before, Tenant $after): void
+    public function followSave(Model $model): void
     {
-        $identity = $this->read($this->nameIdentity($before->id));
-        if ($identity !== null) {
-            $this->record($this->nameIdentity($after->id), $identity);
+        if ($this->read($this->nameTable($model)) === null) {
+            return; // no tenant has come from this table
+        }
+        $key = $this->nameIdentity((new Tenant($model, false))->id);
+        if ($model->exists) {
+            $before = new Tenant((clone $model)->setRawAttributes($model->getRawOriginal()), false);
+            $this->record($key, json_encode($this->identify($before)));
+        } else {
+            $this->record("new:$key", '');
         }
     }
 
@@ -162,6 +173,11 @@ final class TenantNames
     private function nameIdentity(string $id): string
     {
         return 'identity:' . sha1("$this->site\0$id");
+    }
+
+    private function nameTable(Model $model): string
+    {
+        return 'table:' . sha1("$this->site\0{$model->getTable()}");
     }
 
     private function read(string $key): ?string

@@ -116,10 +116,13 @@ func (bed testbed) compareStores(b *testing.B) {
 	b.Run("view", func(b *testing.B) {
 		viewers := slices.Clone(targets)
 		for i := range viewers {
-			viewers[i].run(b, workers[:1], 100*ms) // creates the session
+			// A PHP request that has read another session counts as having changed its ID, and awaits its commit.
+			viewers[i].workers = []worker{startWorker(b)}
+			viewers[i].sessions = generateSessionIDs(nil)
+			viewers[i].run(b, nil, 100*ms) // creates the session
 			viewers[i].IsView = true
 		}
-		compareTargets(b, viewers, workers[:1])
+		compareTargets(b, viewers, nil)
 	})
 
 	var keys []string

@@ -39,6 +39,7 @@ type benchTarget struct {
 
 	pids    []int          // the processes whose CPU time is reported
 	clients []*cycleClient // if set, these run the cycles instead of the PHP workers
+	workers []worker       // if set, these replace the workers that the targets share
 }
 
 // listRedisTargets returns the configurations of phpredis, with the baseline first.
@@ -167,6 +168,9 @@ func (t benchTarget) run(b *testing.B, workers []worker, duration time.Duration)
 	b.Helper()
 	if t.clients != nil {
 		return runCycleClients(b, t.clients[:len(workers)], duration)
+	}
+	if t.workers != nil {
+		workers = t.workers
 	}
 	t.End = monotonic() + duration
 	for i, w := range workers {

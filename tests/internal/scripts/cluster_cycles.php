@@ -100,7 +100,8 @@ while (($line = fgets(STDIN)) !== false) {
     if (!isset($counts[$target->Session])) {
         checkLocking($target, $redis);
     }
-    for ($latencies = []; ($start = hrtime(true)) < $target->End;) {
+    // The first cycle creates the session, even if starting PHP has taken until the deadline.
+    for ($latencies = []; ($start = hrtime(true)) < $target->End || $latencies === [];) {
         session_id($id = $target->Session);
         $ok = session_start() && replicate($target, $redis) && ($_SESSION['n'] ?? 0) === ($counts[$id] ?? 0);
         $_SESSION['n'] = $counts[$id] = ($counts[$id] ?? 0) + 1;

@@ -15,7 +15,7 @@ import (
 
 // layers orders the packages from lowest to highest. A package may import only from lower layers.
 var layers = [][]string{
-	{"platform", "glob", "loglimit", "admission", "store/record", "store/layout", "cluster/replica/replicapb"},
+	{"platform", "glob", "display", "loglimit", "admission", "store/record", "store/layout", "cluster/replica/replicapb"},
 	{"command", "clock", "session/phpsession", "fsutil"},
 	{"status", "endings", "store/container"},
 	{"wire", "store", "contention", "session", "tenant", "nearcache", "command/commandtest", "cluster/membership", "fsutil/faultfs"},

@@ -5,6 +5,7 @@ declare(strict_types=1);
 namespace Coatcheck\Laravel\Tests;
 
 use Coatcheck\Client\Tests\Support\Daemon;
+use Coatcheck\Client\Tests\Support\TestEnvironment;
 use Coatcheck\Client\Tests\Support\Thrown;
 use Coatcheck\InvalidArgumentException;
 use Coatcheck\Laravel\Tests\Support\LaravelTestCase;
@@ -17,7 +18,9 @@ use Illuminate\Console\Scheduling\CacheSchedulingMutex;
 use Illuminate\Console\Scheduling\Event;
 use Illuminate\Console\Scheduling\EventMutex;
 use Illuminate\Console\Scheduling\Schedule;
+use Illuminate\Database\ConnectionResolver;
 use Illuminate\Database\Eloquent\Model;
+use Illuminate\Database\SQLiteConnection;
 use Illuminate\Queue\Events\JobProcessed;
 use Illuminate\Queue\Events\JobProcessing;
 use Illuminate\Queue\Jobs\SyncJob;
@@ -47,6 +50,7 @@ final class TenancyPackagesTest extends LaravelTestCase
     protected function tearDown(): void
     {
         Queue::createPayloadUsing(null);
+        Model::unsetConnectionResolver();
         parent::tearDown();
     }
 
@@ -114,6 +118,7 @@ final class TenancyPackagesTest extends LaravelTestCase
 
     public function testSuccessorWithAnEarlierDateStartsEmpty(): void
     {
+        $this->connectDatabase();
         $this->boot('spatie', $this->acme)->recordVisit();
         $imported = $this->acme->newInstance()->forceFill(['id' => 'acme', 'database' => 'db_acme']);
         $this->saveWithDate($imported, '2015-01-01 00:00:00');
@@ -125,8 +130,17 @@ final class TenancyPackagesTest extends LaravelTestCase
         self::assertSame(self::FIRST_VISIT, $this->boot('spatie', $backdated)->recordVisit());
     }
 
+    public function testDuplicateInsertBeforeTheFirstRequestKeepsTheFormerName(): void
+    {
+        $this->connectDatabase()->table('tenants')->insert(['id' => 'acme']);
+        $this->boot('spatie', TenancyPackage::createTenant('zeta'))->recordVisit();
+        $this->saveWithDate($this->acme->newInstance()->forceFill(['id' => 'acme']), '2020-01-01 00:00:00');
+        self::assertStringEndsWith('|db_acme', $this->boot('spatie', $this->acme)->store()->valuesBucket());
+    }
+
     public function testOtherModelWithATenantsKeyIsNoSuccessor(): void
     {
+        $this->connectDatabase();
         $this->boot('spatie', $this->acme)->recordVisit();
         $this->saveWithDate($this->acme->newInstance()->setTable('users')->forceFill(['id' => 'acme']), '2015-01-01 00:00:00');
         self::assertSame(self::SECOND_VISIT, $this->boot('spatie', TenancyPackage::createTenant('acme', '2015-01-01 00:00:00'))->recordVisit());
@@ -327,6 +341,17 @@ final class TenancyPackagesTest extends LaravelTestCase
         $this->package = new TenancyPackage($this->app, $variant);
         $this->package->switchTo($tenant);
         return $this;
+    }
+
+    private function connectDatabase(): SQLiteConnection
+    {
+        TestEnvironment::requirePhpExtensions('pdo_sqlite');
+        $connection = new SQLiteConnection(new \PDO('sqlite::memory:'));
+        $connection->unprepared('CREATE TABLE tenants (id PRIMARY KEY); CREATE TABLE users (id PRIMARY KEY)');
+        $resolver = new ConnectionResolver(['central' => $connection]);
+        $resolver->setDefaultConnection('central');
+        Model::setConnectionResolver($resolver);
+        return $connection;
     }
 
     private function saveWithDate(Model $model, string $createdAt): void

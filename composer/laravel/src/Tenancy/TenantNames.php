@@ -155,7 +155,7 @@ final class TenantNames
         if ($model->exists) {
             $before = new Tenant((clone $model)->setRawAttributes($model->getRawOriginal()), false);
             $this->record($key, json_encode($this->identify($before)));
-        } else {
+        } elseif (!$model->newModelQuery()->whereKey($model->getKey())->toBase()->useWritePdo()->exists()) { // a duplicate will fail
             $this->record("new:$key", '');
         }
     }

@@ -56,6 +56,7 @@ final class TenancyPackage
     {
         $tenant = new class extends Model {
             public $incrementing = false;
+            protected $table = 'tenants';
         };
         return $tenant->newFromBuilder(['id' => $key, 'created_at' => $createdAt, 'database' => $database ?? "db_$key"]);
     }

@@ -53,7 +53,6 @@ func TestRecord(t *testing.T) {
 	r.recordCluster()
 	r.recordImport()
 	r.recordPackages()
-	harness.Must(t, os.WriteFile(filepath.Join(harness.Root, harness.LatestReleaseFile), []byte(commit+"\n"), 0o644))
 }
 
 type recorder struct {

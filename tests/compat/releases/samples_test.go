@@ -2,6 +2,7 @@ package releases
 
 import (
 	"encoding/binary"
+	"fmt"
 	"hash/crc32"
 	"net/http"
 	"os"
@@ -42,12 +43,26 @@ func resumeClock(t *testing.T, d *harness.Daemon) {
 	harness.Must(t, os.WriteFile(d.Path("data/CLOCK"), b, 0o600))
 }
 
+// markAsOriginal gives a killed daemon's RUNNING the identity of the unpacked file. With its own, the directory
+// would count as a copy, which loses its cache.
+func markAsOriginal(t *testing.T, d *harness.Daemon) {
+	t.Helper()
+	path := d.Path("data/RUNNING")
+	if saved, _ := os.ReadFile(path); len(saved) == 0 { // stopped, or written before 0.3.0
+		return
+	}
+	var file unix.Statx_t
+	harness.Must(t, unix.Statx(unix.AT_FDCWD, path, 0, unix.STATX_INO|unix.STATX_BTIME, &file))
+	harness.Must(t, os.WriteFile(path, fmt.Appendf(nil, "%d %d.%09d\n", file.Ino, file.Btime.Sec, file.Btime.Nsec), 0o600))
+}
+
 // startOnSample starts today's daemon on a copy of a sample.
 func (f folder) startOnSample(t *testing.T, name, settings string) *harness.Daemon {
 	t.Helper()
 	d := harness.NewDaemon(t, settings)
 	f.unpack(t, name, d.Dir)
 	resumeClock(t, d)
+	markAsOriginal(t, d)
 	d.Start()
 	return d
 }

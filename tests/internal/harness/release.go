@@ -15,8 +15,8 @@ import (
 	"github.com/coatcheck/coatcheck/tools/dev/check"
 )
 
-// LatestReleaseFile names the commit of the last release, and is relative to Root. `make samples` writes it.
-const LatestReleaseFile = "tests/compat/releases/testdata/LATEST"
+// latestReleaseFile names the commit of the release before VERSION, and is relative to Root.
+const latestReleaseFile = "tests/compat/releases/testdata/LATEST"
 
 const firstReleaseCommit = "e1dfccff686a4c11903a9933f931ee7c7edac0f3"
 
@@ -33,7 +33,7 @@ func CurrentBuild() Release { return Release{Root: Root, Binary: Binary, Extensi
 var errNoHistory = errors.New("the Git history lacks the release: run git fetch --unshallow")
 
 var buildPreviousRelease = sync.OnceValues(func() (Release, error) {
-	commit, err := os.ReadFile(filepath.Join(Root, LatestReleaseFile))
+	commit, err := os.ReadFile(filepath.Join(Root, latestReleaseFile))
 	if err != nil {
 		return Release{}, err
 	}

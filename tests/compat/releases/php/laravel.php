@@ -1,15 +1,17 @@
 <?php
 
 /**
- * The sample of coatcheck/laravel, for a site with a prefix, one without, and a separate tenant.
+ * The sample of coatcheck/laravel, for a site with a prefix, one without, and two separate tenants.
  */
 
 declare(strict_types=1);
 
 use Coatcheck\Laravel\CoatcheckServiceProvider;
+use Coatcheck\Laravel\Tenancy\TenantNames;
 use Illuminate\Cache\CacheServiceProvider;
 use Illuminate\Cache\RateLimiter;
 use Illuminate\Config\Repository;
+use Illuminate\Database\Eloquent\Model;
 use Illuminate\Filesystem\Filesystem;
 use Illuminate\Foundation\Application;
 use Illuminate\Session\SessionServiceProvider;
@@ -18,12 +20,16 @@ use Illuminate\Support\Facades\Facade;
 require "$root/composer/laravel/tests/autoload.php";
 
 /** @return iterable<string, Application> */
-function boot_laravel_sites(): iterable
+function boot_laravel_sites(string $tenantCreatedAt): iterable
 {
     // Since 0.2, a site without a prefix must say so, and Laravel reads "empty" as the empty string.
-    foreach (['unnamed' => 'empty', 'shop' => 'shop', 'tenant' => 'shop'] as $name => $prefix) {
+    $prefixes = ['unnamed' => 'empty', 'shop' => 'shop', 'tenant' => 'shop'];
+    if (class_exists(TenantNames::class)) { // since 0.3, a tenant needs no database of its own
+        $prefixes['tenant model'] = 'shop';
+    }
+    foreach ($prefixes as $name => $prefix) {
         putenv("COATCHECK_PREFIX=$prefix");
-        putenv($name === 'tenant' ? 'COATCHECK_TENANTS=separate' : 'COATCHECK_TENANTS');
+        putenv(str_starts_with($name, 'tenant') ? 'COATCHECK_TENANTS=separate' : 'COATCHECK_TENANTS');
         $app = new Application(getcwd());
         $app->instance('env', 'production');
         $app->instance('files', new Filesystem());
@@ -46,6 +52,12 @@ function boot_laravel_sites(): iterable
         if ($name === 'tenant') {
             $app->make('config')->set('database.connections.mysql.database', 'acme');
             $app->instance('coatcheck.tenant', 7);
+        } elseif ($name === 'tenant model') {
+            $model = new class extends Model {
+                protected $table = 'tenants';
+                protected $dateFormat = 'Y-m-d H:i:s';
+            };
+            $app->instance('coatcheck.tenant', $model->newFromBuilder(['id' => 8, 'created_at' => $tenantCreatedAt]));
         }
         yield $name => $app;
     }
@@ -59,9 +71,12 @@ function start_laravel_session(Application $app): Illuminate\Contracts\Session\S
     return $session;
 }
 
+// After this edit, only the package's records tell the tenant from a successor.
+const EDITED_CREATION_TIME = '2021-01-01 00:00:00';
+
 return [
     'write' => static function (): void {
-        foreach (boot_laravel_sites() as $name => $app) {
+        foreach (boot_laravel_sites('2020-01-01 00:00:00') as $name => $app) {
             $cache = $app->make('cache')->store();
             $cache->putMany(sample_values(), LIFETIME_SECONDS);
             $cache->forever('forever', $name);
@@ -75,10 +90,14 @@ return [
             $session = start_laravel_session($app);
             $session->put(sample_values() + ['site' => $name, 'login_web_' . sha1(Illuminate\Auth\SessionGuard::class) => 42]);
             $session->save();
+            if ($name === 'tenant model') {
+                $tenant = $app->make('coatcheck.tenant')->setCreatedAt(EDITED_CREATION_TIME);
+                $app->make('events')->dispatch('eloquent.saving: ' . $tenant::class, $tenant);
+            }
         }
     },
     'read' => static function (): iterable {
-        foreach (boot_laravel_sites() as $name => $app) {
+        foreach (boot_laravel_sites(EDITED_CREATION_TIME) as $name => $app) {
             $cache = $app->make('cache')->store();
             $session = start_laravel_session($app);
             foreach ([...array_keys(sample_values()), 'forever', 'counter'] as $key) {

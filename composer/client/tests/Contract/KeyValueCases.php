@@ -181,9 +181,10 @@ trait KeyValueCases
 
     public function testSubsecondTtlExpires(): void
     {
+        $start = hrtime(true);
         $this->client->set('key', 'v', 0.05);
-        self::assertSame('v', $this->client->get('key'));
         Daemon::eventually('the key has expired', fn () => $this->client->get('key') === null);
+        self::assertGreaterThanOrEqual(49, (hrtime(true) - $start) / 1e6, "the daemon's clock counts whole milliseconds");
         self::assertSame(-2, $this->client->ttl('key'));
         self::assertSame(-2, $this->client->pttl('key'));
     }

@@ -60,7 +60,7 @@ final class ClearTest extends TestCase
     {
         $prefix = self::uniqueName();
         $id = self::storeSession($prefix);
-        $handler = self::migrate('live', $this->createStub(\SessionHandlerInterface::class), $prefix);
+        $handler = self::migrate('live', new \SessionHandler(), $prefix);
 
         $error = Thrown::by(static fn () => $handler->clear(), \LogicException::class);
 

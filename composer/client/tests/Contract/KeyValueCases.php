@@ -183,8 +183,9 @@ trait KeyValueCases
     {
         $start = hrtime(true);
         $this->client->set('key', 'v', 0.05);
-        Daemon::eventually('the key has expired', fn () => $this->client->get('key') === null);
+        Daemon::eventually('the key has expired', fn () => $this->client->get('key') !== 'v');
         self::assertGreaterThanOrEqual(49, (hrtime(true) - $start) / 1e6, "the daemon's clock counts whole milliseconds");
+        self::assertNull($this->client->get('key'));
         self::assertSame(-2, $this->client->ttl('key'));
         self::assertSame(-2, $this->client->pttl('key'));
     }

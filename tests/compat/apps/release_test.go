@@ -21,7 +21,7 @@ import (
 // Debian's packages. The subtests run one at a time, because the guides name fixed socket paths.
 func TestFrameworkGuides(t *testing.T) {
 	mountPrivateRun(t)
-	version := strings.TrimSpace(readFile(t, filepath.Join(harness.Root, "VERSION")))
+	version := harness.CurrentVersion(t)
 	dir := harness.NewDir(t)
 	runShell(t, dir, fmt.Sprintf("tar -xzf %s/dist/coatcheck_%s_linux_%s.tar.gz", harness.Root, version, runtime.GOARCH))
 	harness.Binary = filepath.Join(dir, "usr/bin/coatcheck")

@@ -1,9 +1,7 @@
 package releases
 
 import (
-	"os"
 	"path/filepath"
-	"strings"
 	"testing"
 
 	"github.com/coatcheck/coatcheck/tests/internal/harness"
@@ -12,8 +10,7 @@ import (
 // Hosts are upgraded one at a time, and the daemon, the extension and the packages apart from each other.
 func TestClients_WorkWithOtherRelease(t *testing.T) {
 	previous, current := harness.PreviousRelease(t), harness.CurrentBuild()
-	version, err := os.ReadFile(filepath.Join(harness.Root, "VERSION"))
-	harness.Must(t, err)
+	version := harness.CurrentVersion(t)
 	newPackages := harness.Release{Root: current.Root, Extension: previous.Extension}
 	oldPackages := harness.Release{Root: previous.Root, Extension: current.Extension}
 	for name, test := range map[string]struct{ daemon, writer, reader harness.Release }{
@@ -35,7 +32,7 @@ func TestClients_WorkWithOtherRelease(t *testing.T) {
 				seen[name] = site.run(test.reader, name, "read")
 			}
 			for _, path := range listFolders(t) { // each release adds to what the clients must read
-				if test.reader.Root == previous.Root && filepath.Base(path) == strings.TrimSpace(string(version)) {
+				if test.reader.Root == previous.Root && filepath.Base(path) == version {
 					continue // the previous packages lack what today's have added
 				}
 				var want map[string]observations

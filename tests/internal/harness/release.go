@@ -27,6 +27,14 @@ type Release struct {
 	Extension string
 }
 
+// CurrentVersion returns the version of the code under test.
+func CurrentVersion(t testing.TB) string {
+	t.Helper()
+	version, err := os.ReadFile(filepath.Join(Root, "VERSION"))
+	Must(t, err)
+	return strings.TrimSpace(string(version))
+}
+
 // CurrentBuild returns the code under test. Only its Root may be inaccessible to other users.
 func CurrentBuild() Release { return Release{Root: Root, Binary: Binary, Extension: Extension} }
 

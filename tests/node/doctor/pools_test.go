@@ -215,9 +215,7 @@ func TestDoctor_FindsOutdatedExtensionInHandshake(t *testing.T) {
 	}
 	connect("0.0.1")
 	runDoctor(t, d, pools{}).expect("clients of", "client", "warning", `extension "0.0.1"`)
-	version, err := os.ReadFile(harness.Root + "/VERSION")
-	harness.Must(t, err)
-	connect(strings.TrimSpace(string(version)))
+	connect(harness.CurrentVersion(t))
 	runDoctor(t, d, pools{}).expect("clients of", "client", "ok", "php-coatcheck")
 }
 

@@ -118,12 +118,12 @@ func (sim *simulation) crashDuringResync() (end func()) {
 	return sim.crashAndAwaitElections(successor)
 }
 
-// hasLastConsistentReplica reports whether the server leads a group whose other voters have all
-// diverged. All servers must be running.
+// hasLastConsistentReplica reports whether the server leads a group whose other voters all need a
+// snapshot. All servers must be running.
 func (node *simNode) hasLastConsistentReplica() bool {
 	return node.engine.countGroups(func(g *group) bool {
 		isConsistentFollower := func(id uint64) bool {
-			return id != g.replicaID && !node.sim.nodeByID(id).engine.groups[g.index].isDiverged()
+			return id != g.replicaID && !node.sim.nodeByID(id).engine.groups[g.index].awaitsSnapshot()
 		}
 		return g.leadership.Load() != nil && !slices.ContainsFunc(g.log.conf.GetVoters(), isConsistentFollower)
 	}) > 0
@@ -222,10 +222,13 @@ func duringSnapshot(interrupt func(*simTransfer)) func(*simulation) func() {
 
 // areAllReplicasResynced reports whether no running replica is waiting for a snapshot.
 func (sim *simulation) areAllReplicasResynced() bool {
-	awaitsSnapshot := func(g *group) bool { return g.raft != nil && (g.isDiverged() || g.lacksCompactedEntries()) }
 	return !slices.ContainsFunc(sim.nodes, func(node *simNode) bool {
-		return node.engine != nil && node.engine.countGroups(awaitsSnapshot) > 0
+		return node.engine != nil && node.engine.countGroups((*group).awaitsSnapshot) > 0
 	})
+}
+
+func (g *group) awaitsSnapshot() bool {
+	return g.raft != nil && (g.isDiverged() || g.lacksCompactedEntries())
 }
 
 func (t *simTransfer) chunkStream() *simStream {

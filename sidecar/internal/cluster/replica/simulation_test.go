@@ -784,6 +784,33 @@ func TestDivergence_WaitsForOperatorWithoutConsistentReplica(t *testing.T) {
 	}
 }
 
+// The only consistent replica lacks acknowledged writes, which are no longer in any log.
+func TestDivergence_WaitsForOperatorIfConsistentReplicaNeedsSnapshot(t *testing.T) {
+	sim := newSimulation(t, 1, 3, func(sim *simulation) { sim.failpoints.compactEagerly = true })
+	sim.awaitConvergence()
+	lagging := sim.nodes[2]
+	sim.isolate(lagging.index)
+	sim.advance(5000)
+	sim.nodes[0].requireKeyCounts("k", probeKeys, 0)
+	sim.advance(2000)
+	sim.isolate(0)
+	sim.advance(3000)
+	for _, node := range sim.nodes[:2] {
+		node.postToReplicas(func(g *group) { g.markDiverged("injected by test") })
+	}
+	clear(sim.blockedLinks)
+	sim.advance(30_000)
+	lagging.requireKeyCounts("k", 0, 0)
+
+	for _, node := range sim.nodes {
+		if server, _ := lagging.engine.Status().Server(node.name); server.AwaitsOperator {
+			node.engine.AcceptDataLoss()
+		}
+	}
+	sim.assertReplicasEqual()
+	lagging.requireKeyCounts("k", 0, probeKeys)
+}
+
 // Each leader is partitioned with an uncommitted write before it has rebuilt its predecessors.
 func TestDivergence_OfEveryLeaderInTurnNeedsOperator(t *testing.T) {
 	sim := newPopulatedSimulation(t, 1, 3)

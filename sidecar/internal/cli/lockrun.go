@@ -105,6 +105,7 @@ func (r *lockRun) run(cmd *cobra.Command, command []string) error {
 	}
 	c, err := r.startChild(cmd, command)
 	if err != nil {
+		r.release(cmd.Context()) // the caller's next attempt could come before the daemon notices this exit
 		return err
 	}
 	defer c.close()

@@ -72,6 +72,13 @@ func TestLockRun_PropagatesIOAndExitCode(t *testing.T) {
 	}
 }
 
+// The daemon would release the lock too, but only some time after lock run has exited.
+func TestLockRun_ReleasesLockIfCommandCannotStart(t *testing.T) {
+	sh := newShell(t)
+	sh.expect(127, "", "lock", "run", "l", "--", "no-such-command")
+	sh.AwaitMetric(`coatcheck_requests_total{method="lock.release",outcome="ok"}`, 1)
+}
+
 func TestLockRun_UsageErrors(t *testing.T) {
 	sh := newShell(t)
 	for _, args := range [][]string{

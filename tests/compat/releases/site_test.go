@@ -40,6 +40,8 @@ func (s *site) run(release harness.Release, name, action string) (seen observati
 	cmd := exec.Command("php", append(args, filepath.Join(harness.Root, "tests/compat/releases/php/run.php"), name, action)...)
 	cmd.Dir = harness.NewDir(s.t)
 	cmd.Env = append(harness.Environment(), "RELEASE_ROOT="+release.Root, "DATABASE_SOCKET="+s.database)
+	// A lock stores its holder's route. The default is the script's path, which names the checkout.
+	cmd.Env = append(cmd.Env, "COATCHECK_ROUTE=sample")
 	out := mustRun(s.t, cmd)
 	if err := json.Unmarshal([]byte(out), &seen); err != nil {
 		s.t.Fatalf("%s %s: %v: %s", name, action, err, out)

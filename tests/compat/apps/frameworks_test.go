@@ -16,7 +16,11 @@ import (
 	"time"
 
 	"github.com/coatcheck/coatcheck/tests/internal/harness"
+	"github.com/coatcheck/coatcheck/tools/dev/check"
 )
+
+// slowTransports leaves the quick tier one transport for each framework, as in tests/compat/packages.
+var slowTransports = map[string]string{"laravel": "extension", "symfony": "stream"}
 
 // forEachTransport runs test in parallel with and without the extension.
 func forEachTransport(t *testing.T, cfg siteConfig, test func(t *testing.T, s *site)) {
@@ -27,6 +31,9 @@ func forEachTransport(t *testing.T, cfg siteConfig, test func(t *testing.T, s *s
 			name = "extension"
 		}
 		t.Run(name, func(t *testing.T) {
+			if name == slowTransports[cfg.app] {
+				check.Slow(t)
+			}
 			t.Parallel()
 			cfg := cfg
 			cfg.extension = extension

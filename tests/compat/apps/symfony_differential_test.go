@@ -13,6 +13,7 @@ import (
 	"testing"
 
 	"github.com/coatcheck/coatcheck/tests/internal/harness"
+	"github.com/coatcheck/coatcheck/tools/dev/check"
 )
 
 // The scenarios are in symfony/scenarios.php. With COATCHECK_TEST_AGENT, the requests of a scenario
@@ -31,6 +32,9 @@ func TestSymfony_MatchesRedisDrivers(t *testing.T) {
 	}
 	for name, configs := range deployments {
 		t.Run(name, func(t *testing.T) {
+			if name == slowTransports["symfony"] {
+				check.Slow(t)
+			}
 			t.Parallel()
 			var sites []*site
 			for _, cfg := range configs {

@@ -14,6 +14,7 @@ import (
 	"testing"
 
 	"github.com/coatcheck/coatcheck/tests/internal/harness"
+	"github.com/coatcheck/coatcheck/tools/dev/check"
 )
 
 func TestMain(m *testing.M) { os.Exit(harness.Main(m)) }
@@ -51,6 +52,15 @@ func listFolders(t *testing.T) []string {
 		t.Fatalf("no samples: %v", err)
 	}
 	return folders
+}
+
+// slowUnlessLast keeps a costly test from lengthening the quick tier with each release.
+func (f folder) slowUnlessLast(t *testing.T) {
+	t.Helper()
+	folders := listFolders(t)
+	if string(f) != folders[len(folders)-1] {
+		check.Slow(t)
+	}
 }
 
 // pack stores files of dir as a sample.

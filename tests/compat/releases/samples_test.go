@@ -107,6 +107,7 @@ func TestBackup_RestoresWhole(t *testing.T) {
 
 func TestCluster_OpensWhole(t *testing.T) {
 	forEachRelease(t, func(t *testing.T, f folder) {
+		f.slowUnlessLast(t)
 		servers := harness.PrepareCluster(t).Servers
 		for i, server := range servers {
 			f.unpack(t, serverSample(i), server.Dir)
@@ -163,6 +164,7 @@ func TestImportHistory_RevealsLogout(t *testing.T) {
 func TestPackages_ReadWhatTheyStored(t *testing.T) {
 	harness.RequirePHP(t)
 	forEachRelease(t, func(t *testing.T, f folder) {
+		f.slowUnlessLast(t)
 		d := f.startOnSample(t, "packages", standaloneSettings)
 		var want map[string]observations
 		f.readJSON(t, "packages", &want)
